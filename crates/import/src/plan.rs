@@ -5,7 +5,8 @@ use std::fmt;
 use anyhow::Context as _;
 use dwell_admin::Report;
 use dwell_client::{
-    Binding, Client, Destination, Error, ExchangeSettings, NamespaceSettings, Permission, Policy, QueueType,
+    Binding, Client, Destination, Error, ErrorReason, ExchangeSettings, Failure, NamespaceSettings, Permission, Policy,
+    QueueType,
 };
 use serde_json::json;
 
@@ -49,7 +50,15 @@ impl Object {
             Object::DefaultQueueType(queue_type) => client.set_default_queue_type(*queue_type).await,
             Object::Policy(policy) => client.set_policy(Policy::clone(policy)).await,
             Object::Exchange(name, settings) => client.declare_exchange(name, settings.clone()).await.map(drop),
-            Object::Queue(queue) => client.declare_queue(&queue.name, queue.settings.clone()).await.map(drop),
+            Object::Queue(queue) => {
+                let declared = client.declare_queue(&queue.name, queue.settings.clone()).await?;
+                // The queue has kept its other settings, so the definition was not imported.
+                if declared.superseded {
+                    let text = format!("queue `{}` differs: {}", queue.name, declared.warnings.join("; "));
+                    return Err(Error::AlreadyExists(Failure::new(ErrorReason::QueueConflict, text)));
+                }
+                Ok(())
+            }
             Object::Binding(binding) => client.bind(binding.clone()).await.map(drop),
             Object::User(user) if user.password_hash.is_empty() => {
                 let password = Some(user.password.clone()).filter(|password| !password.is_empty());

@@ -145,14 +145,17 @@ fn the_default_of_a_versioned_amqp_queue_applies_once_its_updated_target_is_remo
 }
 
 #[test]
-fn an_amqp_declaration_is_never_superseded() {
+fn an_amqp_declaration_is_superseded_only_by_a_version() {
     let (mut node, amqp) = (Replicas::new(), |max| QueueSettings { amqp: Some(Default::default()), ..attempts(max) });
-    node.run_all(vec![declare(0, amqp(3)), declare(1, attempts(5))]);
-    assert_eq!(node.queue("q").settings, QueueSettings { failed: Some(FailedSettings::default()), ..amqp(5) });
-    assert_eq!(node.run(declare(0, amqp(5))), UNCHANGED);
-    for settings in [amqp(3), QueueSettings { priority_max: Some(9), ..amqp(5) }] {
+    node.run(declare(0, amqp(3)));
+    for settings in [amqp(5), QueueSettings { priority_max: Some(9), ..amqp(3) }] {
         assert!(matches!(node.run(declare(0, settings)), Reply::Refused(Refusal::QueueDiffers { .. })));
     }
+    node.run(declare(1, attempts(5)));
+    assert_eq!(node.run(declare(0, amqp(5))), UNCHANGED);
+    let ignored = difference("attempts_max", "5", "3");
+    assert_eq!(node.run(declare(0, amqp(3))), Reply::QueueSuperseded { version: 1, ignored });
+    assert_eq!(node.queue("q").settings, QueueSettings { failed: Some(FailedSettings::default()), ..amqp(5) });
 }
 
 #[test]

@@ -357,3 +357,14 @@ async fn publishing_fails_as_soon_as_another_client_deletes_the_exchange() {
     let publishing = channel.basic_publish("e".into(), "".into(), Default::default(), b"", Default::default());
     assert_refused(async { publishing.await?.await }.await, "NOT_FOUND");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_still_starts_after_a_versioned_declaration_has_changed_its_queue() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    let client = cluster.client();
+    declare(&channel, "q", &[]).await;
+    client.declare_queue("q", dwell_client::QueueSettings::default().attempts_max(5).version(1)).await.unwrap();
+    declare(&channel, "q", &[]).await;
+    assert_eq!(client.describe_queue("q").await.unwrap().settings.unwrap().attempts_max, 5);
+}

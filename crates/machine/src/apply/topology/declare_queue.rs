@@ -27,8 +27,12 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
         return Err(other_kind(queue, &command.declared_with).into());
     }
     let (id, version) = (queue.id, queue.version());
-    // AMQP has no versions, and its clients rely on the equivalence check.
-    let order = if command.settings.amqp.is_some() { Ordering::Equal } else { command.version.cmp(&version) };
+    let order = match command.settings.amqp {
+        None => command.version.cmp(&version),
+        // AMQP has no versions, so a declaration that differs from a versioned queue comes from an older deployment.
+        Some(_) if version > 0 && check_equivalent(queue, &command.settings).is_err() => Ordering::Less,
+        Some(_) => Ordering::Equal,
+    };
     let reply = match order {
         Ordering::Greater => return raise_version(step, id, command, credentials),
         Ordering::Less => {
