@@ -8,6 +8,7 @@
 //! A node implements this interface for protocol front ends that run in the same process. [`over_grpc`] returns an
 //! implementation that calls a remote node.
 
+pub mod reserved_headers;
 pub mod reserved_names;
 
 mod payload;

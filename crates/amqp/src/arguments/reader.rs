@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+pub use dwell_api::reserved_headers::is_extension;
+
 use crate::codec::{Table, Value};
 use crate::error::{Code, Failure};
 
@@ -10,14 +12,6 @@ pub const DURATION_MS_MAX: i64 = 315_360_000_000;
 
 /// The time that a message with a TTL of 0 waits for a subscribed consumer to make room for it.
 pub const ZERO_TTL: Duration = Duration::from_millis(100);
-
-/// The prefix of Dwell's own arguments.
-const EXTENSION_PREFIX: &str = "x-dwell-";
-
-/// Returns whether `name` starts with `x-dwell-`, or a variant with uppercase or underscores.
-pub fn is_extension(name: &str) -> bool {
-    name.to_ascii_lowercase().replace('_', "-").starts_with(EXTENSION_PREFIX)
-}
 
 /// Returns the string argument `name`, or `None` if it is missing or has another type.
 pub fn text_argument(arguments: &Table, name: &str) -> Option<String> {

@@ -2,19 +2,12 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub use dwell_api::reserved_headers::{DELAYS, DUE_TIMES, X_DELAY};
 use dwell_client::PublishMessage;
 
 use crate::arguments::reader::DURATION_MS_MAX;
 use crate::codec::{Table, Value};
 use crate::error::Failure;
-
-/// RabbitMQ's header for a delay in milliseconds. It applies only at delayed exchanges.
-pub const X_DELAY: &str = "x-delay";
-/// The headers for a delay in milliseconds that applies on any exchange: Dwell's and Tanzu RabbitMQ's.
-pub const DELAYS: [&str; 2] = ["x-dwell-delay", "x-opt-delivery-delay"];
-/// The headers for a due time that applies on any exchange: Dwell's and RabbitMQ 4.4's. The value is an AMQP timestamp,
-/// or milliseconds since the Unix epoch.
-pub const DUE_TIMES: [&str; 2] = ["x-dwell-due-at", "x-opt-delivery-time"];
 
 /// The delay that a message's headers request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

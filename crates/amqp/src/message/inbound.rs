@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dwell_api::reserved_headers;
 use dwell_client::{HeaderType, Message, PublishMessage};
 
-use super::delay::{Delay, X_DELAY, x_delay_ms};
+use super::delay::{DELAYS, Delay, X_DELAY, relative_ms, x_delay_ms};
 use super::job_headers::JobHeaders;
 use crate::arguments::reader::{DURATION_MS_MAX, ZERO_TTL};
 use crate::codec::{Properties, Table, TableWriter, Value};
 use crate::connection::Content;
 use crate::error::{Code, Failure};
-use crate::headers::to_header;
+use crate::headers::{invalid_header, to_header};
 
 /// The Dwell API's limits on the number and total size of headers.
 const HEADERS_MAX: usize = 256;
@@ -172,7 +173,13 @@ fn native_headers(headers: &Table, delay: Option<Delay>) -> Result<NativeHeaders
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || texts.contains_key(&name) {
             continue;
         }
-        let (kind, text) = to_header(&entry.value);
+        // The server would refuse it too, but together with the messages of other channels.
+        if reserved_headers::is_unknown(&name) {
+            return Err(invalid_header(&name, &format!("unknown; {}", reserved_headers::unknown_remedy())));
+        }
+        // The delay is part of the due time by now, so clients of other protocols also receive it negated.
+        let applied_ms = DELAYS.contains(&name.as_str()).then(|| relative_ms(&name, &entry.value).ok()?).flatten();
+        let (kind, text) = to_header(&applied_ms.map_or(entry.value, |delay_ms| Value::Integer(-delay_ms)));
         if kind != HeaderType::Text {
             types.insert(name.clone(), kind.into());
         }
@@ -310,6 +317,7 @@ mod tests {
         .write(&mut properties);
         let imported = imported_message("q", ("x", "k"), properties.freeze(), Bytes::new()).unwrap();
         assert_eq!(imported.clone().due_at_ms(at_ms), imported);
+        assert_eq!(imported.message().headers["x-opt-delivery-delay"], "-3600000");
     }
 
     #[test]

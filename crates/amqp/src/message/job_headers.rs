@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use dwell_api::reserved_headers::{GROUP, MAX_WAIT, ON_CONFLICT};
 use dwell_client::{ConflictAction, PublishMessage};
 
 use super::delay::{Delay, rounded_up};
@@ -12,10 +13,6 @@ use crate::arguments::reader::DURATION_MS_MAX;
 use crate::codec::{Properties, TableWriter, Value};
 use crate::error::Failure;
 use crate::headers::invalid_header;
-
-const GROUP: &str = "x-dwell-group";
-const ON_CONFLICT: &str = "x-dwell-on-conflict";
-const MAX_WAIT: &str = "x-dwell-max-wait";
 
 const GROUP_BYTES_MAX: usize = 255;
 

@@ -5,6 +5,7 @@
 
 mod conflict;
 mod consume;
+mod delay_headers;
 mod delivery_limits;
 mod enums;
 mod error_groups;

@@ -1,11 +1,12 @@
 //! Delayed exchanges, delay headers and delayed retries. The exchange tests follow the test suite of RabbitMQ's delayed
 //! message plugin.
 
-use dwell_client::NewTime;
+use dwell_client::{ErrorReason, NewTime, Transaction};
 use lapin::message::Delivery;
 use lapin::options::{BasicNackOptions, BasicRejectOptions, ExchangeBindOptions};
 
 use super::*;
+use crate::command_line::Shell;
 
 /// Message delays, in publish order. The values are far enough apart that slow publishing on a busy machine cannot
 /// change the delivery order.
@@ -247,4 +248,61 @@ async fn delay_headers_apply_on_any_exchange() {
         store("past", "x-opt-delivery-time", AMQPValue::Timestamp(now_s - 60)).await;
         assert_eq!(drain_bodies(&channel, "work").await, ["job"], "only the overdue message is ready");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delay_header_is_refused_outside_amqp() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    let client = cluster.client();
+    let shell = Shell { servers: cluster.client_addresses() };
+    declare_both(&channel, "later", "fanout", &[""]).await;
+    let message = PublishMessage::new("", "job").exchange("later").header("x-delay", "3600000");
+    let refused = client.publish_one(message.clone()).await.unwrap_err();
+    assert_eq!(refused.reason(), Some(ErrorReason::InvalidField));
+    let refused = client.transact(Transaction::new().publish(message)).await.unwrap_err();
+    assert_eq!(refused.reason(), Some(ErrorReason::InvalidField));
+    for command in ["publish later", "schedule declare s --every 1h --queue later"] {
+        shell.run_failing(&format!("{command} --body x --header x-dwell-delay=3600000"), "`delay`").await;
+        shell.run_failing(&format!("{command} --body x --header x-dwell-dealy=3600000"), "unknown header").await;
+    }
+    assert_eq!(client.queue_counts("later").await.unwrap().ready, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_misspelled_header_closes_the_channel() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    declare(&channel, "work", &[]).await;
+    let misspelled = table(&[("x-dwell-dealy", AMQPValue::LongLongInt(HOUR_MS))]);
+    let properties = BasicProperties::default().with_headers(misspelled);
+    let confirm = channel.basic_publish("".into(), "work".into(), Default::default(), b"", properties).await.unwrap();
+    let error = confirm.await.unwrap_err();
+    assert!(error.to_string().contains("invalid header 'x-dwell-dealy'"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_headers_of_a_delayed_message_can_be_republished_over_grpc() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    let client = cluster.client();
+    declare_both(&channel, "later", "fanout", &[""]).await;
+    declare(&channel, "again", &[]).await;
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let delays =
+        [("x-delay", 50), ("x-dwell-delay", 50), ("x-opt-delivery-delay", 50), ("x-dwell-due-at", now_ms + 50)];
+    for (name, value) in delays {
+        let headers = table(&[(name, AMQPValue::LongLongInt(value)), ("x-dwell-group", text(name))]);
+        let properties = BasicProperties::default().with_message_id(name.into()).with_headers(headers);
+        assert!(publish_to(&channel, "later", "", "job", properties).await);
+    }
+    until("the messages are due", async || client.queue_counts("later").await.unwrap().ready == 4).await;
+    for (name, _) in delays {
+        let received = client.messages_by_id("later", name).next().await.unwrap().unwrap().message.unwrap();
+        let headers_only = dwell_client::Message { headers: received.headers.clone(), ..Default::default() };
+        for message in [received, headers_only] {
+            client.publish_one(PublishMessage::from_proto(message, "again")).await.unwrap();
+        }
+    }
+    assert_eq!(client.queue_counts("again").await.unwrap().ready, 8);
 }

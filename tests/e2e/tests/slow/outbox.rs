@@ -281,6 +281,24 @@ async fn runs_of_invalid_rows_or_of_one_message_share_batches() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_row_with_a_delay_header_is_never_delivered_early() {
+    let mut fixture = Fixture::start().await;
+    fixture.sql(
+        r#"INSERT INTO dwell.outbox (queue, message_id, delay, headers) VALUES
+        ('q', 'early', NULL, '{"x-delay": 3600000}'),
+        ('q', 'misspelled', NULL, '{"x-dwell-dealy": 3600000}'),
+        ('q', 'delayed', '1 hour', '{"x-delay": 3600000}'),
+        ('q', 'republished', NULL, '{"x-delay": -3600000}')"#,
+    );
+    fixture.drain().await;
+    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed ORDER BY id"), ["early", "misspelled"]);
+    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%`delay`%'"), ["early"]);
+    let counts = fixture.client.queue_counts("q").await.unwrap();
+    assert_eq!((counts.scheduled, counts.ready), (1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn a_group_keeps_its_order_under_a_byte_limit() {
     let mut fixture = Fixture::start().await;
     let settings = QueueSettings::default().bytes_max(1000).overflow(Overflow::Reject);

@@ -12,7 +12,7 @@ use super::{
     Checked, Limits, count, header_types, headers, invalid, name, optional_time, priority, size_at_most, text, time,
     within,
 };
-use super::{conflict, settle, under};
+use super::{conflict, delay_headers, settle, under};
 use crate::admission::units::format_duration;
 
 /// Validates a publish request and converts it to a command.
@@ -103,7 +103,8 @@ pub(super) fn publish_message(
     }
     let ttl_ms = timing.ttl_ms.map_or(Ok(0), |ttl| within("timing.ttl_ms", ttl, 1, HORIZON_MS))?;
     let expires_at_ms = optional_time("timing.expires_at_ms", timing.expires_at_ms, now_ms)?;
-    let application = message.message.unwrap_or_default();
+    let mut application = message.message.unwrap_or_default();
+    delay_headers::check(&mut application, timing.visible, now_ms)?;
     let priority = priority("message.priority", application.priority)?;
     let mut checked = machine::PublishMessage {
         routing_key: message.routing_key,

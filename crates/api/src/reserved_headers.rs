@@ -1,0 +1,38 @@
+//! The message headers that have a meaning in Dwell.
+
+/// RabbitMQ's header for a delay in milliseconds. It applies only at delayed exchanges.
+pub const X_DELAY: &str = "x-delay";
+/// The headers for a delay in milliseconds that applies on any exchange: Dwell's and Tanzu RabbitMQ's.
+pub const DELAYS: [&str; 2] = ["x-dwell-delay", "x-opt-delivery-delay"];
+/// The headers for a due time that applies on any exchange: Dwell's and RabbitMQ 4.4's. The value is an AMQP timestamp,
+/// or milliseconds since the Unix epoch.
+pub const DUE_TIMES: [&str; 2] = ["x-dwell-due-at", "x-opt-delivery-time"];
+/// The header for a message's group.
+pub const GROUP: &str = "x-dwell-group";
+/// The header for a message's conflict action.
+pub const ON_CONFLICT: &str = "x-dwell-on-conflict";
+/// The header that limits how long replacements postpone a message.
+pub const MAX_WAIT: &str = "x-dwell-max-wait";
+
+/// The prefix of Dwell's own headers and AMQP arguments.
+pub const EXTENSION_PREFIX: &str = "x-dwell-";
+/// The headers with that prefix that a publisher sets.
+const OPTIONS: [&str; 5] = [DELAYS[0], DUE_TIMES[0], GROUP, ON_CONFLICT, MAX_WAIT];
+/// The headers of the AMQP gateway's reply to a recall or reschedule, which is published like any other message.
+const REPLIES: [&str; 5] = ["x-dwell-done", "x-dwell-leased", "x-dwell-revoked", "x-dwell-error", "x-dwell-error-code"];
+
+/// Returns whether `name` starts with `x-dwell-`, or a variant with uppercase or underscores.
+pub fn is_extension(name: &str) -> bool {
+    let normalized = name.bytes().map(|byte| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() });
+    normalized.take(EXTENSION_PREFIX.len()).eq(EXTENSION_PREFIX.bytes())
+}
+
+/// Returns whether a message header has Dwell's prefix but no meaning, as when it is misspelled.
+pub fn is_unknown(name: &str) -> bool {
+    is_extension(name) && !OPTIONS.contains(&name) && !REPLIES.contains(&name)
+}
+
+/// Returns the remedy for a header that [is unknown](is_unknown).
+pub fn unknown_remedy() -> String {
+    format!("the prefix {EXTENSION_PREFIX} is reserved for {}", OPTIONS.join(", "))
+}
