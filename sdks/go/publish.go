@@ -128,6 +128,8 @@ func publishedFrom(result *pb.PublishResult) (Published, error) {
 		published.Additional = append(published.Additional, handleFrom(additional.Handle))
 	}
 	switch {
+	case result.Explanation != "":
+		return Published{}, newError(ErrQueueFull, "%s", result.Explanation)
 	case result.Outcome == pb.PublishOutcome_PUBLISH_OUTCOME_REJECTED:
 		return Published{}, newError(ErrQueueFull, "queue %q is full; retry later or raise its limits", result.RejectedBy)
 	case result.Handle == nil:

@@ -53,8 +53,16 @@ def test_queue_full_means_that_no_copy_was_stored(api, topic, queue):
     api.publish(full)
     for name in [queue, full]:
         api.post(f"{topic}/bindings", {"queue": name, "routing_key": "#"})
-    api.fails(409, "queue_full", "POST", f"{topic}/messages")
+    assert "0 scheduled, 1 ready" in api.fails(409, "queue_full", "POST", f"{topic}/messages")
     assert api.counts(queue) == {}
+
+
+def test_a_delay_header_is_refused_instead_of_ignored(api, topic, queue):
+    api.post(f"{topic}/bindings", {"queue": queue, "routing_key": "#"})
+    message = {"headers": {"x-delay": "3600000"}}
+    assert "`delay`" in api.fails(400, "invalid_argument", "POST", f"{topic}/messages", message)
+    api.post(f"{topic}/messages", {**message, "delay": "1h"})
+    assert api.counts(queue) == {"scheduled": 1}
 
 
 def test_an_empty_name_does_not_select_the_default_exchange(api, queue):

@@ -392,13 +392,13 @@ async fn a_message_that_is_not_stored_is_an_error_unless_the_outcomes_are_asked_
         let request = session.request().await;
         confirm_with(&session, &request, results).await;
     }
-    assert!(matches!(rejected.await, Err(Error::Rejected { queue }) if queue == "full"));
+    assert!(matches!(rejected.await, Err(Error::Rejected { queue, .. }) if queue == "full"));
     assert!(matches!(unroutable.await, Err(Error::Unroutable(_))));
     assert!(matches!(partly.await, Err(Error::NotAllStored { outcomes }) if outcomes[0].is_stored()));
     let outcomes = told.outcomes().await.unwrap();
     let PublishOutcome::Stored(published) = &outcomes[0] else { panic!("{outcomes:?}") };
     assert_eq!((published.handle.sequence, published.duplicate), (7, true));
-    assert_eq!(outcomes[1], PublishOutcome::Rejected { queue: "full".into() });
+    assert_eq!(outcomes[1], PublishOutcome::Rejected { queue: "full".into(), explanation: String::new() });
 }
 
 #[tokio::test]

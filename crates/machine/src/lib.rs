@@ -57,6 +57,7 @@ pub use machine::error_groups::{ErrorGroup, ErrorScan};
 pub use machine::export::{ExportPage, Exported};
 pub use machine::finished_jobs::{FinishedJob, FinishedScan, HistoryPosition};
 pub use machine::forecast::{DueCount, Forecast};
+pub use machine::fullness::{Fullness, LimitUse, QueueLimit};
 pub use machine::growth::Growth;
 pub use machine::history::{HistoryCoverage, HistoryLink, HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};

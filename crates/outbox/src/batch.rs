@@ -46,6 +46,8 @@ pub(crate) struct Results {
     pub failed: Vec<(i64, String)>,
     /// The destinations that had no room, each with its first waiting row.
     pub full: BTreeMap<String, i64>,
+    /// What fills those destinations, if Dwell has said so.
+    pub explanations: BTreeMap<String, String>,
     /// The size of a publish request that was refused, but of which a part may succeed.
     pub refused_rows: Option<usize>,
     /// Whether a publish that committed late has returned missed rows to the outbox.

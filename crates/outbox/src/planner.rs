@@ -120,7 +120,8 @@ impl Planner {
             self.read_rows = READ_ROWS_MIN;
         }
         for (destination, id) in &results.full {
-            self.waiting.record_full(destination, *id, Instant::now());
+            let explanation = results.explanations.get(destination).map(String::as_str);
+            self.waiting.record_full(destination, *id, explanation, Instant::now());
         }
     }
 }

@@ -143,7 +143,10 @@ impl<'a> Sender<'a> {
                 self.results.record_position(row, producer.sequence);
                 self.results.superseded.extend(self.missed.extract_if(.., |it| row.may_match(it)).map(|it| it.id));
             }
-            Err(Error::Rejected { queue }) => self.rejected.entry(queue).or_default().push(row),
+            Err(Error::Rejected { queue, explanation }) => {
+                self.results.explanations.insert(row.destination(), explanation);
+                self.rejected.entry(queue).or_default().push(row);
+            }
             Err(error) => self.results.failed.push((row.id, error.to_string())),
         }
     }

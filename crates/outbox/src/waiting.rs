@@ -46,14 +46,14 @@ impl Waiting {
     }
 
     /// Records that a destination had no room for the row `id`.
-    pub fn record_full(&mut self, destination: &str, id: i64, now: Instant) {
+    pub fn record_full(&mut self, destination: &str, id: i64, explanation: Option<&str>, now: Instant) {
         let retry = self.0.entry(destination.to_owned()).or_insert(Retry::new(now));
         let is_stuck = retry.rejected_id.replace(id) == Some(id);
         (retry.pause, retry.rows) =
             if is_stuck { (PAUSE_MAX.min(2 * retry.pause), 1) } else { (PAUSE_MIN, retry.rows.div_ceil(4)) };
         retry.at = now + retry.pause;
         if retry.pause == PAUSE_MAX {
-            tracing::warn!(%destination, "rows are waiting for a full queue, a quota or disk space");
+            tracing::warn!(%destination, explanation, "rows are waiting for a full queue, a quota or disk space");
         }
     }
 
@@ -73,7 +73,7 @@ mod tests {
         let mut waiting = Waiting::new(vec!["q".into()], now);
         assert_eq!([(); 4].map(|()| waiting.start_retry(now).unwrap().1), [1, 2, 4, 8]);
         for (pause, rows) in [(PAUSE_MIN, 4), (2 * PAUSE_MIN, 1), (4 * PAUSE_MIN, 1)] {
-            waiting.record_full("q", 7, now);
+            waiting.record_full("q", 7, None, now);
             assert_eq!(waiting.start_retry(now + pause / 2), None);
             assert_eq!(waiting.start_retry(now + pause), Some(("q".into(), rows)));
         }

@@ -6,6 +6,7 @@ pub mod context;
 pub mod convert;
 pub mod error;
 pub mod executor;
+pub mod full_queue;
 pub mod handlers;
 pub mod push_changes;
 pub mod dispatcher;

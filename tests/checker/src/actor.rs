@@ -264,7 +264,9 @@ fn stored(outcome: &PublishOutcome) -> Stored {
             Stored { copies: std::iter::once(first).chain(additional).map(copy).collect(), refused: None }
         }
         PublishOutcome::Unroutable => Stored { copies: Vec::new(), refused: Some("unroutable".into()) },
-        PublishOutcome::Rejected { queue } => Stored { copies: Vec::new(), refused: Some(format!("{queue} is full")) },
+        PublishOutcome::Rejected { queue, .. } => {
+            Stored { copies: Vec::new(), refused: Some(format!("{queue} is full")) }
+        }
     }
 }
 

@@ -16,6 +16,7 @@ mod examples;
 mod fan_out;
 mod follower_forwarding;
 mod forwarded_port;
+mod full_queue;
 mod job_commands;
 mod keda;
 mod leader_killed;

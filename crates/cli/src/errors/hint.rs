@@ -17,8 +17,8 @@ fn for_category(error: &Error) -> Option<&'static str> {
              `dwell binding add`."
         }
         Error::Rejected { .. } => {
-            "The message was not stored. Consume some messages, or raise the limit with \
-             `dwell queue update QUEUE --messages-max ...` (see also --bytes-max and --overflow)."
+            "The message was not stored. To raise a limit, run `dwell queue update QUEUE --messages-max ...` (see also \
+             --bytes-max and --overflow)."
         }
         Error::Unavailable { cause, .. } if cause.reason() == Reason::NoLeader && cause.get("namespace").is_some() => {
             "A majority of the namespace's nodes must be reachable. Find them with `dwell namespace list`, and check \

@@ -44,10 +44,12 @@ pub enum Error {
     #[error("{0}")]
     Unroutable(Failure),
     /// A destination queue is full, so the message was not stored in any queue.
-    #[error("queue `{queue}` is full and rejected the message")]
+    #[error("{}", rejection(.queue, .explanation))]
     Rejected {
         /// The queue that is full.
         queue: String,
+        /// What fills the queue, its limit and the remedy. Empty if the user may not see the queue.
+        explanation: String,
     },
     /// One or more messages in a batch were not stored.
     #[error("{} of {} messages not stored: {}", not_stored(.outcomes).count(), .outcomes.len(), reasons(.outcomes))]
@@ -187,7 +189,7 @@ impl PublishOutcome {
         match self {
             PublishOutcome::Stored(published) | PublishOutcome::Duplicate(published) => Ok(published),
             PublishOutcome::Unroutable => Err(Error::Unroutable("no queue matched the message".into())),
-            PublishOutcome::Rejected { queue } => Err(Error::Rejected { queue }),
+            PublishOutcome::Rejected { queue, explanation } => Err(Error::Rejected { queue, explanation }),
         }
     }
 }
@@ -236,6 +238,13 @@ pub(crate) fn is_transient(status: &Status) -> bool {
     is_transient_code(status.code()) || is_broken_connection(status)
 }
 
+fn rejection(queue: &str, explanation: &str) -> String {
+    match explanation {
+        "" => format!("queue `{queue}` is full and rejected the message"),
+        _ => explanation.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -272,7 +281,7 @@ mod tests {
 
     #[test]
     fn not_all_stored_lists_each_reason_once() {
-        let rejected = PublishOutcome::Rejected { queue: "full".into() };
+        let rejected = PublishOutcome::Rejected { queue: "full".into(), explanation: String::new() };
         let outcomes = vec![rejected.clone(), PublishOutcome::Unroutable, rejected];
         let text = Error::NotAllStored { outcomes }.to_string();
         assert_eq!(

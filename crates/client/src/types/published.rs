@@ -52,6 +52,8 @@ pub enum PublishOutcome {
     Rejected {
         /// The queue that is full.
         queue: String,
+        /// What fills the queue, its limit and the remedy. Empty if the user may not see the queue.
+        explanation: String,
     },
 }
 
@@ -65,7 +67,9 @@ impl PublishOutcome {
 impl From<v1::PublishResult> for PublishOutcome {
     fn from(result: v1::PublishResult) -> PublishOutcome {
         match (result.outcome(), result.handle) {
-            (v1::PublishOutcome::Rejected, _) => PublishOutcome::Rejected { queue: result.rejected_by },
+            (v1::PublishOutcome::Rejected, _) => {
+                PublishOutcome::Rejected { queue: result.rejected_by, explanation: result.explanation }
+            }
             // The server returns a handle for every stored message, so treat a result without a handle as unroutable.
             (v1::PublishOutcome::Unroutable, _) | (_, None) => PublishOutcome::Unroutable,
             (outcome, Some(handle)) => {
@@ -138,7 +142,7 @@ mod tests {
 
     #[test]
     fn single_unstored_message_returns_its_specific_error() {
-        assert!(matches!(all_stored(vec![rejected()]), Err(Error::Rejected { queue }) if queue == "full"));
+        assert!(matches!(all_stored(vec![rejected()]), Err(Error::Rejected { queue, .. }) if queue == "full"));
         let unroutable = PublishOutcome::from(v1::PublishResult {
             outcome: v1::PublishOutcome::Unroutable.into(),
             ..Default::default()

@@ -42,6 +42,9 @@ struct Published {
     duplicate: bool,
     /// The message's location in each destination queue on which the user has a permission.
     copies: Vec<PublishedCopy>,
+    /// For a rejected message, what fills the queue, its limit and the remedy. Omitted if the user may not see the queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    explanation: Option<String>,
 }
 
 /// A published message in one queue.
@@ -66,7 +69,8 @@ impl Published {
                 })
             });
         let outcome = PublishOutcome::from_proto(result.outcome);
-        Published { outcome, duplicate: result.duplicate, copies: copies.collect() }
+        let explanation = Some(result.explanation).filter(|text| !text.is_empty());
+        Published { outcome, duplicate: result.duplicate, copies: copies.collect(), explanation }
     }
 }
 
@@ -190,7 +194,8 @@ fn only(results: Result<Vec<Published>>) -> Result<(StatusCode, Json<Published>)
             Err(Problem::new(ErrorCode::Unroutable, "the message matches no queue; check the exchange's bindings"))
         }
         Some(PublishOutcome::Rejected) => {
-            Err(Problem::new(ErrorCode::QueueFull, "a destination queue is full; retry later"))
+            let text = published.explanation.as_deref().unwrap_or("a destination queue is full; retry later");
+            Err(Problem::new(ErrorCode::QueueFull, text))
         }
         None => Err(Problem::outcome_unknown("the broker returned an outcome that this node does not know")),
     }

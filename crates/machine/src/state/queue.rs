@@ -581,9 +581,10 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue has room for the `incoming` messages. `leaving` counts leased messages that are about
-    /// to be removed from the queue. Their space is treated as free.
-    pub fn fits(&self, incoming: Load, leaving: Load) -> bool {
+    /// Returns what counts toward `messages_max`, `bytes_max` and `ready_bytes_max`, without the leased messages in
+    /// `leaving`.
+    #[inline]
+    pub fn used(&self, leaving: Load) -> Load {
         let Counts { scheduled, ready, leased, retained, bytes, .. } = self.counts();
         // Retained dead letters apply backpressure to publishers. They do not count in a queue that evicts messages,
         // where each eviction could add another one instead of making room.
@@ -597,7 +598,14 @@ impl Queue {
             false => scheduled + ready + leased + retained - leaving.messages,
         };
         let bytes = bytes - leaving.bytes - self.failed.row().bytes - self.retained_bytes + retained_bytes;
-        let ready_bytes = self.ready.bytes().saturating_add(as_ready_bytes);
+        Load { messages, bytes, body_bytes: self.ready.bytes().saturating_add(as_ready_bytes) }
+    }
+
+    /// Returns whether the queue has room for the `incoming` messages. `leaving` counts leased messages that are about
+    /// to be removed from the queue. Their space is treated as free.
+    pub fn fits(&self, incoming: Load, leaving: Load) -> bool {
+        let Load { messages, bytes, body_bytes: ready_bytes } = self.used(leaving);
+        let ready = self.ready.count();
         // A larger replacement adds only bytes, so it fits even if the queue has too many messages.
         let is_growth = incoming.messages == 0 && incoming.bytes > 0;
         (is_growth || is_within(messages + incoming.messages, self.settings.messages_max))

@@ -55,8 +55,8 @@ class QueueFull(DwellError):
 
     reason = "QUEUE_FULL"
 
-    def __init__(self, queue: str) -> None:
-        super().__init__(f"queue {queue} is full; the message was not stored")
+    def __init__(self, queue: str, explanation: str = "") -> None:
+        super().__init__(explanation or f"queue {queue} is full; the message was not stored")
         self.queue = queue
 
 

@@ -96,7 +96,7 @@ def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> 
     Raises `QueueFull` if the message was rejected, and `Unroutable` if it is mandatory and matched no queue.
     """
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_REJECTED:
-        raise QueueFull(result.rejected_by)
+        raise QueueFull(result.rejected_by, result.explanation)
     # A result without a handle means that nothing was stored, regardless of the reported outcome.
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_UNROUTABLE or not result.HasField("handle"):
         if mandatory:

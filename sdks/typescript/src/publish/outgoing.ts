@@ -138,7 +138,9 @@ export function decodeHandle({ namespace, queue, sequence }: proto.Handle): Hand
 /** Returns the result in each queue that the message reached. */
 export function decodeResult(result: PublishResult): [Published, ...Published[]] {
   const { outcome, rejectedBy: queue } = result;
-  if (outcome === PublishOutcome.REJECTED) throw new QueueFull(`queue \`${queue}\` is full`, { metadata: { queue } });
+  if (outcome === PublishOutcome.REJECTED) {
+    throw new QueueFull(result.explanation || `queue \`${queue}\` is full`, { metadata: { queue } });
+  }
   return [decodeCopy(result), ...result.additional.map(decodeCopy)];
 }
 

@@ -65,7 +65,9 @@ pub fn to_json(outcome: &PublishOutcome, due_at_ms: Option<i64>) -> Value {
     let published = match outcome {
         PublishOutcome::Stored(published) | PublishOutcome::Duplicate(published) => published,
         PublishOutcome::Unroutable => return json!({ "outcome": "unroutable" }),
-        PublishOutcome::Rejected { queue } => return json!({ "outcome": "rejected", "rejected_by": queue }),
+        PublishOutcome::Rejected { queue, explanation } => {
+            return json!({ "outcome": "rejected", "rejected_by": queue, "explanation": explanation });
+        }
     };
     let additional = published.additional.iter().map(|copy| {
         json_fields! {
@@ -101,7 +103,7 @@ mod tests {
     #[test]
     fn outcomes_are_named_in_json() {
         assert_eq!(to_json(&PublishOutcome::Unroutable, None), json!({ "outcome": "unroutable" }));
-        let rejected = to_json(&PublishOutcome::Rejected { queue: "full".into() }, None);
+        let rejected = to_json(&PublishOutcome::Rejected { queue: "full".into(), explanation: String::new() }, None);
         assert_eq!(rejected["rejected_by"], "full");
         assert_eq!(value_name(OriginalState::Leased), "leased");
     }

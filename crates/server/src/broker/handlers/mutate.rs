@@ -8,6 +8,7 @@ use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::MachineEnum as _;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
+use crate::broker::full_queue;
 use crate::broker::handlers::deliveries::handle_of;
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
@@ -50,7 +51,8 @@ impl Mutator {
         let queue = named.queue.clone();
         let command =
             scoped_to(&call.principal, command(named, producer, mutation, call.caller.recall_pattern()).with_digest());
-        match self.executor.propose(call.pin(command)?).await? {
+        let reply = self.executor.propose(call.pin(command)?).await;
+        match full_queue::explained(&self.executor, &call.caller, reply).await? {
             Reply::Mutated { outcomes, held, has_more, duplicate } => Ok(v1::MutationResponse {
                 mutated: outcomes
                     .into_iter()

@@ -14,6 +14,7 @@ use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, accepted};
+use crate::broker::full_queue;
 use crate::broker::handlers::deliveries::handle_of;
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
@@ -97,7 +98,12 @@ impl PublishHandler {
         let (command, routing_keys, in_flight) = self.publish_command(call, request, false).await?;
         self.throttle(in_flight.bytes).await;
         let reply = self.executor.commit(command).await?;
-        publish_results(&self.namespace, &routing_keys, reply, &self.published, call.caller.audit())
+        let mut results = publish_results(&self.namespace, &routing_keys, reply, &self.published, call.caller.audit())?;
+        if full_queue::any_rejected(&results) {
+            // Box this rarely used future, so that it does not enlarge that of every publish.
+            Box::pin(full_queue::explain_results(&self.executor, &call.caller, &mut results)).await;
+        }
+        Ok(results)
     }
 
     async fn transact_messages(
@@ -120,7 +126,7 @@ impl PublishHandler {
         drop(in_flight);
         let results = reply
             .and_then(|reply| publish_results(&self.namespace, &routing_keys, reply, &self.published, caller.audit()));
-        let results = results.map_err(Status::from);
+        let results = full_queue::explained(&self.executor, caller, results).await.map_err(Status::from);
         if let Some(settling) = settling {
             // Report no lost leases. Transactions are atomic, so a lost lease would have failed the whole transaction.
             settling.answered(results.as_ref().map(|_| &[][..]));

@@ -22,6 +22,7 @@ use crate::admission::principal::fairness_key;
 use crate::audit::CallAudit;
 use crate::broker::context::CallContext;
 use crate::broker::error::{RequestError, redirected};
+use crate::broker::full_queue;
 use crate::status::{failure_of, unavailable};
 
 /// The maximum number of unconfirmed requests per stream. At the limit, the server stops reading and HTTP/2 flow
@@ -82,7 +83,7 @@ impl PublishHandler {
                 // other branches.
                 biased;
                 Some(confirm) = unconfirmed.next() => {
-                    if !send(responses, confirm?).await? {
+                    if !send(responses, self.explained(call, confirm?).await).await? {
                         return Ok(());
                     }
                 }
@@ -133,6 +134,16 @@ impl PublishHandler {
             }
         }
         if stopping { Err(unavailable("this node is stopping")) } else { end }
+    }
+
+    /// Adds the explanations of rejected messages to a confirm.
+    async fn explained(&self, call: &CallContext, mut confirm: v1::PublishStreamResponse) -> v1::PublishStreamResponse {
+        if let Some(Outcome::Confirmed(v1::PublishResponse { results })) = &mut confirm.outcome
+            && full_queue::any_rejected(results)
+        {
+            Box::pin(full_queue::explain_results(&self.executor, &call.caller, results)).await;
+        }
+        confirm
     }
 
     /// Proposes one publish request to Raft. Returns a future for the response, and the size of the messages in bytes.
