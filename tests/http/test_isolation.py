@@ -92,7 +92,8 @@ def test_no_operation_reveals_whether_a_name_exists(user):
         response = user.request(method, re.sub(r"{\w+}", name, path.replace("{sequence}", "1")), body)
         return response.status_code, response.text.replace(name, "NAME")
 
-    for method, path in [*user.operations(), ("GET", "/timeline?queue={queue}")]:
+    queries = [("GET", "/timeline?queue={queue}"), ("GET", "/delay-queues?queue={queue}")]
+    for method, path in [*user.operations(), *queries]:
         if re.search("{(queue|exchange|schedule)}", path):
             status, text = attempt(method, path, SECRETS[0])
             assert (status, text) == attempt(method, path, "absent")

@@ -1,5 +1,6 @@
 //! The subcommands. Each module implements a command or a group of related commands.
 
+mod delay_queues;
 mod pause;
 
 pub mod transfer;

@@ -112,6 +112,7 @@ pub use dwell_proto::v1::{
 };
 pub use dwell_proto::v1::{ConsumerState, QueueConsumer, QueueHealth, QueueRates, QueueSample, QueueStatus, WaitCause};
 pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, Overlap};
+pub use dwell_proto::v1::{DelayQueue, ListDelayQueuesResponse as DelayQueues};
 pub use dwell_proto::v1::{DurableProducer, ProducerSequence};
 pub use dwell_proto::v1::{
     ErrorGroup, GetJobHistoryResponse as JobHistory, HistoryGap, JobStage, LastFailure,

@@ -366,6 +366,13 @@ impl Queues for Service {
         self.respond(Default::default())
     }
 
+    async fn list_delay_queues(
+        &self,
+        _: Request<v1::ListDelayQueuesRequest>,
+    ) -> Result<Response<v1::ListDelayQueuesResponse>, Status> {
+        self.respond(Default::default())
+    }
+
     async fn get_queue_samples(
         &self,
         _: Request<v1::GetQueueSamplesRequest>,

@@ -50,6 +50,7 @@ pub use machine::authorization::RemovedRoute;
 pub use machine::browse::{Browse, Page};
 pub use machine::consumers::{ConsumerState, ConsumerView};
 pub use machine::core::Machine;
+pub use machine::delay_queues::DelayQueue;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
 pub use machine::dry_run::DryRun;
 pub use machine::erasure::PendingDeletions;

@@ -8,6 +8,7 @@ pub(crate) mod consumers;
 pub(crate) mod push;
 pub(crate) mod vitals;
 pub(crate) mod fullness;
+pub(crate) mod delay_queues;
 pub(crate) mod message_lookup;
 pub(crate) mod browse;
 pub(crate) mod export;

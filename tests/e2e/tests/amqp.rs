@@ -5,6 +5,7 @@ mod certificates;
 mod closing;
 mod consumers;
 mod dead_letters;
+mod delay_queues;
 mod delays;
 mod jobs;
 mod limits;

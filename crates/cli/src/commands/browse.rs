@@ -10,6 +10,7 @@ use dwell_http::resources;
 use futures::{Stream, StreamExt, TryStreamExt as _};
 use serde_json::json;
 
+use super::delay_queues;
 use crate::arguments::filter::ConditionArguments;
 use crate::arguments::{GlobalArguments, ReadArguments, one_of};
 use crate::output::render::{failures_text, headers_text, value_name};
@@ -155,8 +156,10 @@ pub struct ForecastArguments {
 }
 
 pub async fn forecast(global: &GlobalArguments, arguments: ForecastArguments) -> anyhow::Result<()> {
-    let forecast = arguments.read.client(global)?.forecast(&arguments.queue, &arguments.within).await?;
-    output::record(global.output, &forecast_rows(&forecast), json!(resources::Forecast::from(forecast)))
+    let client = arguments.read.client(global)?;
+    let forecast = client.forecast(&arguments.queue, &arguments.within).await?;
+    output::record(global.output, &forecast_rows(&forecast), json!(resources::Forecast::from(forecast)))?;
+    Ok(delay_queues::note_uncounted(global.output, &client, &arguments.queue).await?)
 }
 
 fn forecast_rows(forecast: &Forecast) -> Vec<(String, String)> {

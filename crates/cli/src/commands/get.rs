@@ -10,6 +10,7 @@ use dwell_client::{Error, Handle, History, HistoryEvent, StoredMessage};
 use futures::{Stream, StreamExt as _, stream};
 
 use self::render::Report;
+use super::delay_queues;
 use crate::arguments::{GlobalArguments, ReadArguments, target};
 use crate::output::{self, OutputFormat};
 
@@ -38,7 +39,10 @@ pub async fn run(global: &GlobalArguments, arguments: GetArguments) -> anyhow::R
     let GetArguments { queue, sequence, message_id, .. } = arguments;
     if let Some(id) = &message_id {
         let queues = match queue {
-            Some(queue) => vec![queue],
+            Some(queue) => {
+                delay_queues::note_message(global.output, &client, &queue, id).await?;
+                vec![queue]
+            }
             None => search::queues_with_id(&client, id, global.output).await?,
         };
         for (index, queue) in queues.iter().enumerate() {

@@ -6,6 +6,7 @@ mod progress;
 mod remedy;
 mod scope;
 mod verb;
+mod delayed;
 
 use std::time::Duration;
 
@@ -261,6 +262,11 @@ pub async fn move_messages(global: &GlobalArguments, arguments: MoveArguments) -
 }
 
 async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
+    let mutation = apply(global, arguments, change);
+    delayed::guard(global, &arguments.scope, &arguments.filter, arguments.dry_run, mutation).await
+}
+
+async fn apply(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
     let selector = arguments.selector(global.namespace(), global.zone())?;
     let invocation = arguments.invocation(global, change)?;
     let client = global.client()?;

@@ -8,6 +8,7 @@ use dwell_http::resources;
 use dwell_proto::enums::ApiEnum as _;
 use serde_json::json;
 
+use super::delay_queues;
 use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome, Time, one_of};
 use crate::output::{self, OutputFormat};
 use crate::time::{format_wall_time, parse_duration};
@@ -36,13 +37,15 @@ pub async fn run(global: &GlobalArguments, arguments: TimelineArguments) -> anyh
     let options = TimelineOptions::default()
         .time_zone(global.zone().iana_name()?)
         .set_if_some(arguments.unit, TimelineOptions::unit)
-        .set_if_some(arguments.queue, TimelineOptions::queue)
+        .set_if_some(arguments.queue.clone(), TimelineOptions::queue)
         .set_if_some(global.zone().resolve_optional(arguments.from)?, TimelineOptions::start_at_ms);
-    let timeline = arguments.read.client(global)?.timeline(arguments.span, options).await?;
+    let client = arguments.read.client(global)?;
+    let timeline = client.timeline(arguments.span, options).await?;
     match global.output {
-        OutputFormat::Table => print_histogram(&timeline),
-        OutputFormat::Json => output::line(json!(resources::Timeline::from(timeline))),
+        OutputFormat::Table => print_histogram(&timeline)?,
+        OutputFormat::Json => output::line(json!(resources::Timeline::from(timeline)))?,
     }
+    Ok(delay_queues::note_uncounted(global.output, &client, &arguments.queue.unwrap_or_default()).await?)
 }
 
 fn print_histogram(timeline: &Timeline) -> anyhow::Result<()> {

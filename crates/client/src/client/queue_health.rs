@@ -17,6 +17,16 @@ impl Client {
         self.read_pages(request, |page| (page.consumers, page.next_page_token)).await
     }
 
+    /// Returns the delay queues that have messages and may dead-letter them to `queue`, or to any queue if that is
+    /// empty. No other call on `queue` covers these messages.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::PermissionDenied`] if the user has no permission on `queue`.
+    pub async fn list_delay_queues(&self, queue: impl Into<String>) -> Result<v1::ListDelayQueuesResponse, Error> {
+        self.read(v1::ListDelayQueuesRequest { queue: queue.into() }).await
+    }
+
     /// Returns a queue's depth, rates and lateness during the last hour, oldest first.
     ///
     /// # Errors

@@ -1,8 +1,8 @@
 //! The health, consumers and recent statistics of queues.
 
 use dwell_proto::v1;
-use serde::Serialize;
-use utoipa::ToSchema;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -14,7 +14,10 @@ use crate::problem::Result;
 use crate::state::AppState;
 
 pub fn routes() -> OpenApiRouter<AppState> {
-    OpenApiRouter::default().routes(routes!(list_consumers)).routes(routes!(get_queue_samples))
+    OpenApiRouter::default()
+        .routes(routes!(list_consumers))
+        .routes(routes!(list_delay_queues))
+        .routes(routes!(get_queue_samples))
 }
 
 proto_enum! {
@@ -128,6 +131,44 @@ async fn list_consumers(
     let page = caller.read(v1::ListConsumersRequest { queue, page_size, page_token }).await?;
     let consumers = page.consumers.into_iter().map(Into::into).collect();
     Ok(Json(ConsumerPage { consumers, next_page_token: present(page.next_page_token) }))
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+struct DelayQueuesQuery {
+    /// The queue that the delay queues feed. By default, all delay queues are listed.
+    queue: Option<String>,
+}
+
+/// A queue in which messages wait until they expire and are dead-lettered.
+#[derive(Serialize, ToSchema)]
+struct DelayQueue {
+    name: String,
+    /// The number of messages that wait in it, for any destination.
+    messages: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DelayQueues {
+    /// The first 100 delay queues, in name order.
+    delay_queues: Vec<DelayQueue>,
+    /// True if there are more.
+    truncated: bool,
+}
+
+/// List delay queues
+///
+/// Returns the AMQP queues that have never been consumed, and whose messages wait to expire to a dead-letter target. No
+/// request to that target covers these messages.
+#[utoipa::path(
+    get, path = "/delay-queues", tag = "Queues", params(DelayQueuesQuery),
+    responses((status = 200, body = DelayQueues))
+)]
+async fn list_delay_queues(caller: Caller, Query(query): Query<DelayQueuesQuery>) -> Result<Json<DelayQueues>> {
+    let found = caller.read(v1::ListDelayQueuesRequest { queue: query.queue.unwrap_or_default() }).await?;
+    let delay_queues = found.delay_queues.into_iter().map(|it| DelayQueue { name: it.name, messages: it.messages });
+    Ok(Json(DelayQueues { delay_queues: delay_queues.collect(), truncated: found.truncated }))
 }
 
 /// The statistics of a queue at one time.

@@ -36,6 +36,8 @@ pub struct QueueView {
     pub has_suspect: bool,
     /// Whether a consumer gets no messages so that it becomes idle for such a message.
     pub is_draining: bool,
+    /// Whether this is an AMQP queue that has never been consumed, and whose messages expire to a dead-letter target.
+    pub is_delay_queue: bool,
     /// Whether the queue has a signing secret.
     pub push_signed: bool,
     /// The user who last set the push settings, if any.
@@ -238,6 +240,7 @@ impl Machine {
             deliverable: if self.is_paused() { 0 } else { queue.deliverable(&self.state.clock) },
             has_suspect: queue.ready.has_suspect(),
             is_draining: queue.throttle.drain.is_some_and(|drain| drain.consumer != 0),
+            is_delay_queue: queue.may_delay() && (queue.settings().message_ttl_ms > 0 || queue.totals.expired > 0),
             push_signed: queue.push_record().is_some_and(|push| !push.secrets.is_empty()),
             push_owner: queue.push_record().map(|push| push.owner.clone()).unwrap_or_default(),
             history_bytes: queue.history.row().bytes,

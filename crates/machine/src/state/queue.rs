@@ -550,6 +550,11 @@ impl Queue {
         self.settings().dead_letter.is_some() && ticket.expires_at_ms != 0 && !self.is_consumed()
     }
 
+    /// Returns whether this is a delay queue of an AMQP client, provided that its messages expire.
+    pub fn may_delay(&self) -> bool {
+        self.settings.amqp.is_some() && self.settings.dead_letter.is_some() && !self.is_consumed()
+    }
+
     /// Adds an event to the history of any message, unless the history is disabled.
     pub fn push_event(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
         if !self.history_settings().disabled {

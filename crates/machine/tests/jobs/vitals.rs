@@ -51,8 +51,29 @@ fn a_reached_limit_is_the_obstacle() {
         let mut node = Node::new(settings);
         node.publish(vec![message; 3]);
         node.receive(10);
+        let is_delay_queue = expected == Obstacle::AwaitingExpiry;
         assert_eq!(obstacle(&node), Some(expected));
+        assert_eq!(node.view().is_delay_queue, is_delay_queue);
+        declare(&mut node, "work");
+        declare(&mut node, "other");
+        for (target, is_fed) in [(None, is_delay_queue), (Some("work"), is_delay_queue), (Some("other"), false)] {
+            let found = is_fed.then(|| DelayQueue { name: QUEUE.into(), messages: 2 }).into_iter().collect();
+            assert_eq!(node.machine.delay_queues(&node.store, target, None, |_| true).unwrap(), (found, None));
+        }
     }
+}
+
+#[test]
+fn a_search_for_delay_queues_continues_on_further_pages() {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("0".into()) });
+    let amqp = Some(AmqpSettings::default());
+    let mut node = Node::new(QueueSettings { amqp, message_ttl_ms: HOUR_MS, dead_letter, ..Default::default() });
+    node.publish([job("a")]);
+    (0..2000).for_each(|number| declare(&mut node, &number.to_string()));
+    let page = |after| node.machine.delay_queues(&node.store, Some("0"), after, |_| true).unwrap();
+    let (first, after) = page(None);
+    assert_eq!(first, []);
+    assert_eq!(page(after.as_deref()), (vec![DelayQueue { name: QUEUE.into(), messages: 1 }], None));
 }
 
 #[test]

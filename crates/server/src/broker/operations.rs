@@ -107,6 +107,10 @@ operations! {
         UpdateQueueRequest => queues.update_queue, updated;
         DeleteQueueRequest => queues.delete_queue, |it| vec![Configure(&it.queue)];
         ListConsumersRequest => queues.list_consumers, |it| vec![List(&it.queue)];
+        ListDelayQueuesRequest => queues.list_delay_queues, |it| match it.queue.as_str() {
+            "" => vec![Admitted],
+            queue => vec![List(queue)],
+        };
         GetQueueSamplesRequest => queues.get_queue_samples, |it| vec![List(&it.queue)];
         ListQueuesRequest => queues.list_queues, |_| vec![Admitted];
         DescribeQueueRequest => queues.describe_queue, |it| match it.renew {

@@ -31,7 +31,7 @@ impl Assessment {
             QueueStatus::Failing
         } else if *is_paused {
             QueueStatus::Paused
-        } else if obstacle.is_some() {
+        } else if obstacle.as_ref().is_some_and(|obstacle| *obstacle != Obstacle::AwaitingExpiry) {
             QueueStatus::Waiting
         } else {
             QueueStatus::Healthy
@@ -231,7 +231,7 @@ mod tests {
             (Obstacle::LowDisk, QueueStatus::Late, WaitCause::LowDisk),
             (Obstacle::Suspect, QueueStatus::Late, WaitCause::Suspect),
             (Obstacle::DeadLetter, QueueStatus::Waiting, WaitCause::DeadLetters),
-            (Obstacle::AwaitingExpiry, QueueStatus::Waiting, WaitCause::AwaitingExpiry),
+            (Obstacle::AwaitingExpiry, QueueStatus::Healthy, WaitCause::AwaitingExpiry),
         ] {
             let queue = waiting(obstacle, LATE_AFTER_MS);
             assert_eq!((queue.status(), queue.cause()), (status, cause));

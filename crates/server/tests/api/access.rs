@@ -250,6 +250,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Queues/DescribeQueue", v1::DescribeQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "v"),
         ("Queues/ListQueues", list(), ""),
         ("Queues/ListConsumers", v1::ListConsumersRequest { queue: q(), ..Default::default() }.encode_to_vec(), "v"),
+        ("Queues/ListDelayQueues", v1::ListDelayQueuesRequest { queue: q() }.encode_to_vec(), "v"),
         ("Queues/GetQueueSamples", v1::GetQueueSamplesRequest { queue: q() }.encode_to_vec(), "v"),
         ("Exchanges/DeclareExchange", exchange.encode_to_vec(), "c"),
         (

@@ -319,3 +319,29 @@ async fn a_recall_needs_only_the_recall_permission_and_respects_exclusive_queues
     assert_eq!(allowed.ask(RECALL, "private", &[id("a")]).await, "error 405");
     assert_eq!(allowed.ask(RECALL, "work", &[id("a")]).await, "done 1");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_user_who_may_see_a_queue_learns_its_counts() {
+    let fixture = Fixture::start("default").await;
+    let owner = fixture.user("owner", [".*"; 3]).await;
+    let outsider = fixture.user("outsider", ["", "^(amq\\.fanout|work)$", ""]).await;
+    let limits = [("x-max-length", AMQPValue::LongInt(1)), ("x-overflow", text("reject-publish"))];
+    let arguments = [&limits[..], &[("x-message-ttl", AMQPValue::LongInt(3_600_000))]].concat();
+    declare(&owner.channel, "work", &[]).await;
+    super::declare_dead_lettering(&owner.channel, "hidden", "work", &arguments).await;
+    bind(&owner.channel, "hidden", "amq.fanout", "", &[]).await;
+    assert!(publish(&owner.channel, "hidden", "job", BasicProperties::default()).await);
+
+    let message = dwell_client::PublishMessage::new("", "job").exchange("amq.fanout");
+    for (client, may_see) in [(&owner.client, true), (&outsider.client, false)] {
+        let published = client.publish_one(message.clone()).await.unwrap_err();
+        let transacted = client.transact(dwell_client::Transaction::new().publish(message.clone())).await.unwrap_err();
+        for error in [published, transacted] {
+            assert_eq!(error.reason(), Some(dwell_client::ErrorReason::QueueFull));
+            assert_eq!(error.to_string().contains("1 ready"), may_see, "{error}");
+        }
+        for queue in ["work", ""] {
+            assert_eq!(client.list_delay_queues(queue).await.unwrap().delay_queues.len(), usize::from(may_see));
+        }
+    }
+}

@@ -22,6 +22,7 @@ pub fn status_text(queue: &Queue) -> String {
         (status @ (QueueStatus::Late | QueueStatus::Waiting), cause) => {
             format!("{}: {}", value_name(status), value_name(cause).replace('_', " "))
         }
+        (QueueStatus::Healthy, WaitCause::AwaitingExpiry) => "healthy: delay queue".to_owned(),
         (QueueStatus::Failing, _) => format!("failing: {}", failure_causes(queue, health)),
         (status, _) => value_name(status).to_owned(),
     }

@@ -1,6 +1,7 @@
 //! Queue operations.
 
 mod activity;
+mod delay_queues;
 mod list;
 mod settings;
 

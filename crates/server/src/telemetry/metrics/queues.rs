@@ -158,7 +158,7 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
             by_state.with_label_values(&[namespace, name, state]).set(count as f64);
         }
     }
-    let gauges: [(&str, &str, ReadQueue); 5] = [
+    let gauges: [(&str, &str, ReadQueue); 6] = [
         (
             "dwell_queue_deliverable_messages",
             "Ready messages that additional workers could start, given the queue's limits and groups.",
@@ -168,6 +168,12 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
             "dwell_queue_suspect_waiting",
             "1 if a message that may have crashed a consumer waits for an idle consumer, and otherwise 0.",
             |queue| queue.has_suspect.into(),
+        ),
+        (
+            "dwell_queue_is_delay_queue",
+            "1 for an AMQP queue that has never been consumed and whose messages expire to a dead-letter target, and \
+             otherwise 0.",
+            |queue| queue.is_delay_queue.into(),
         ),
         ("dwell_queue_history_bytes", "Size of the queue's message history.", |queue| queue.history_bytes),
         ("dwell_queue_bytes", "Total size of the message bodies in the queue.", |queue| queue.counts.bytes),

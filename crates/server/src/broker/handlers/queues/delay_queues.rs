@@ -1,0 +1,45 @@
+//! Lists the delay queues that feed a queue.
+
+use dwell_consensus::group::Consistency;
+use dwell_proto::v1;
+
+use super::QueuesHandler;
+use crate::auth::Requirement;
+use crate::broker::context::CallContext;
+use crate::broker::error::RequestError;
+use crate::broker::validate;
+
+/// The maximum number of delay queues in a response.
+const LISTED_MAX: usize = 100;
+
+impl QueuesHandler {
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn list_delay_queues(
+        &self,
+        call: &CallContext,
+        request: v1::ListDelayQueuesRequest,
+    ) -> Result<v1::ListDelayQueuesResponse, RequestError> {
+        validate::text("queue", &request.queue)?;
+        let _slot = self.executor.scan_slot(call.consistency()).await?;
+        let mut delay_queues = Vec::new();
+        let mut after: Option<String> = None;
+        loop {
+            let target = Some(request.queue.clone()).filter(|queue| !queue.is_empty());
+            let caller = call.caller.clone();
+            let read = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, store| {
+                caller.with_permissions(|meets| {
+                    let is_visible = |name: &str| meets(&Requirement::List(name));
+                    machine.delay_queues(store, target.as_deref(), after.as_deref(), is_visible)
+                })
+            });
+            let (page, rest) = read.await??;
+            delay_queues.extend(page.into_iter().map(|it| v1::DelayQueue { name: it.name, messages: it.messages }));
+            let truncated = delay_queues.len() > LISTED_MAX;
+            if truncated || rest.is_none() {
+                delay_queues.truncate(LISTED_MAX);
+                return Ok(v1::ListDelayQueuesResponse { delay_queues, truncated });
+            }
+            after = rest;
+        }
+    }
+}
