@@ -848,6 +848,89 @@ tests:
           - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
+  # Expiry is the purpose of a delay queue, even of one that has since been deleted. Its other dead letters are real, and
+  # so are those of a queue that only looked like one before its first consumer came.
+  - interval: 15s
+    input_series:
+      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
+        values: 1+0x80
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
+        values: 0+3x80
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
+        values: 0+0x80
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
+        values: 0+0x80
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
+        values: 0+0x80
+      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
+        values: 1+0x50 stale
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
+        values: 0+5x50 stale
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
+        values: 0+0x50 stale
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
+        values: 0+0x50 stale
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
+        values: 0+0x50 stale
+      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
+        values: 1+0x80
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
+        values: 0+3x80
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
+        values: 0+0x80
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
+        values: 0+0x80
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
+        values: 0+3x80
+      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
+        values: 1+0x10 0+0x70
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
+        values: 0+3x80
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
+        values: 0+0x80
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
+        values: 0+0x80
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
+        values: 0+0x80
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="overflows", severity="warning"}
+            value: 1
+          - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="consumed", severity="warning"}
+            value: 1
+
+  # A delay queue needs no consumers.
+  - interval: 15s
+    input_series:
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
+        values: 1+0x140
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay", state="ready"}'
+        values: 1200+0x140
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
+        values: 0+0x140
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
+        values: 0+0x140
+      - series: 'dwell_queue_status{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay", status="healthy"}'
+        values: 1+0x140
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
+        values: 1+0x140
+      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended", state="ready"}'
+        values: 1200+0x140
+      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended"}'
+        values: 0+0x140
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended"}'
+        values: 0+0x140
+      - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended", status="late", cause="no_consumers"}'
+        values: 1+0x140
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing"}
+        eval_time: 32m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="unattended", severity="warning"}
+            value: 1
+
   # Dead-lettering some messages must not hide that others are dropped. Expired messages count as dropped.
   - interval: 15s
     input_series:

@@ -38,6 +38,13 @@ groups:
         expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_letters_lost_total)
       - record: queue:dwell_queue_dead_lettered_total:max
         expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_lettered_total)
+      - record: queue:dwell_queue_ended_unexpired:max
+        expr: |
+          max by (job, cluster, namespace, queue) (
+            dwell_queue_exhausted_total + dwell_queue_rejected_total + dwell_queue_overflowed_total
+          )
+      - record: queue:dwell_queue_is_delay_queue:max
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_is_delay_queue)
       - record: queue:dwell_queue_retained:max
         expr: max by (job, cluster, namespace, queue) (dwell_queue_messages{state="retained"})
       - record: queue:dwell_queue_failed:max
@@ -559,8 +566,14 @@ groups:
 
   - name: dwell-queues
     rules:
+      # In a delay queue, expiry does not count. Frameworks let such queues expire too, so use the last known value.
       - alert: DwellDeadLettersRise
-        expr: increase(queue:dwell_queue_dead_lettered_total:max[15m]) > 100
+        expr: |
+          increase(queue:dwell_queue_dead_lettered_total:max[15m]) > 100
+          unless (
+            last_over_time(queue:dwell_queue_is_delay_queue:max[15m]) == 1
+            unless increase(queue:dwell_queue_ended_unexpired:max[15m]) > 100
+          )
         labels:
           severity: warning
         annotations:
@@ -644,12 +657,16 @@ groups:
             {{ $value | humanize }} messages were rejected in the last five minutes because the queue is at its limit.
           runbook_url: docs/operations/runbooks.md#dwellqueuefull
 
-      # Check deliveries too, because clients that poll with `Receive` do not count as consumers.
+      # Check deliveries too, because clients that poll with `Receive` do not count as consumers. Only a delay
+      # queue is healthy while it has ready messages.
       - alert: DwellQueueNoConsumers
         expr: |
           queue:dwell_queue_ready:leader > 1000
           and queue:dwell_queue_consumers:leader == 0
           and increase(queue:dwell_queue_delivered_total:max[15m]) == 0
+          unless on (job, cluster, namespace, queue) (
+            dwell_queue_status{status="healthy"} and on (job, cluster, instance, namespace) dwell_namespace_is_leader == 1
+          )
         for: 15m
         labels:
           severity: warning
