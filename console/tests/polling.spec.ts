@@ -18,6 +18,7 @@ test("a page loads each resource once, and polls only while it is visible", asyn
   await broker.publish("emails", [{}]);
   expect(requests.sort()).toEqual([
     "cluster",
+    "delay-queues",
     "namespaces",
     "pause",
     "queues/emails",

@@ -7,6 +7,7 @@ import { Field, RefreshButton } from "../../ui/controls";
 import { Notice } from "../../ui/feedback";
 import { Page } from "../../ui/layout";
 import { QueuePicker } from "../../ui/QueuePicker";
+import { DelayQueues } from "../queues/DelayQueues";
 import { QueueChooser } from "./QueueChooser";
 import { QueueMessages } from "./QueueMessages";
 import { SearchResults } from "./SearchResults";
@@ -76,6 +77,7 @@ function Results({ isEdited }: { isEdited: boolean }) {
           <a href={hrefWith({ error_group: undefined })}>Remove this condition</a>
         </Notice>
       )}
+      {queue && <DelayQueues queue={queue} />}
       <SearchResults key={hrefWith({})} queue={queue || undefined} search={search} hint={hint} />
     </>
   );

@@ -10,6 +10,7 @@ import { Time } from "../../ui/time";
 import { STATES } from "../messages/search";
 import { Bindings } from "./Bindings";
 import { Consumers } from "./Consumers";
+import { DelayQueues } from "./DelayQueues";
 import { Diagnosis } from "./Diagnosis";
 import { Graphs } from "./Graphs";
 import { Push } from "./Push";
@@ -34,6 +35,7 @@ export function QueuePage({ name }: { name: string }) {
             {queue.has_suspect && queue.health.cause !== "suspect" && (
               <Notice tone="info">A message waits for an idle consumer after a crash.</Notice>
             )}
+            <DelayQueues queue={name} />
             <Depth queue={queue} />
             <Push queue={queue} />
             <Graphs queue={name} />

@@ -14,6 +14,7 @@ export const notableCause = ({ status, cause }: QueueHealth) =>
 
 function statusLabel(health: QueueHealth): string {
   const cause = notableCause(health);
+  if (cause === "awaiting_expiry" && health.status === "healthy") return "Healthy: delay queue";
   if (cause && health.status === "late") return humanize(`late: ${cause}`);
   return humanize(cause && health.status === "waiting" ? cause : health.status);
 }
@@ -31,7 +32,7 @@ export function QueueStatus({ queue: { health, settings, warnings } }: { queue: 
 
 /** Returns the age of the oldest ready message. It does not tick between polls, because the message may be gone. */
 export function lateness({ oldest_due_at, health }: Queue) {
-  if (!oldest_due_at) return null;
+  if (!oldest_due_at || health.cause === "awaiting_expiry") return null;
   return (
     <span class={health.status === "late" ? "late" : "muted"}>{formatDuration(now.peek() - toMs(oldest_due_at))}</span>
   );

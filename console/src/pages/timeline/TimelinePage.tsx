@@ -10,6 +10,7 @@ import { Loaded, Notice } from "../../ui/feedback";
 import { Card, Page, Stat, Stats } from "../../ui/layout";
 import { QueuePicker } from "../../ui/QueuePicker";
 import { Attention } from "../queues/Attention";
+import { DelayQueues } from "../queues/DelayQueues";
 import { BarMessages } from "./BarMessages";
 import { Histogram } from "./Histogram";
 import { rangeLabel } from "./labels";
@@ -43,6 +44,7 @@ export function TimelinePage() {
         <Loaded resource={resource}>
           {(timeline) => (
             <>
+              <DelayQueues queue={query.queue} />
               <Summary timeline={timeline} />
               <Chart timeline={timeline} view={view} />
               {bar && fitsBars(timeline, bar) && <BarMessages bar={bar} view={view} />}
