@@ -55,6 +55,13 @@ def test_any_setting_is_a_queue_argument() -> None:
     assert settings(arguments, auto_delete=False) == {"messages_max": 5, "work_timeout": 1.5, "idle_ttl": "1h"}
 
 
+@pytest.mark.parametrize("header", ["x-delay", "x-dwell-delay", "x-dwell-dealy"])
+def test_a_header_that_would_not_delay_the_task_is_refused(client: dwell.Client, header: str) -> None:
+    with pytest.raises(dwell.InvalidArgument, match=header):
+        add.apply_async((1, 2), queue="early", headers={header: 3_600_000})
+    assert list(client.queue("early").browse()) == []
+
+
 @pytest.mark.parametrize(
     ("argument", "value"),
     [
