@@ -19,7 +19,17 @@ pub const EXTENSION_PREFIX: &str = "x-dwell-";
 /// The headers with that prefix that a publisher sets.
 const OPTIONS: [&str; 5] = [DELAYS[0], DUE_TIMES[0], GROUP, ON_CONFLICT, MAX_WAIT];
 /// The headers of the AMQP gateway's reply to a recall or reschedule, which is published like any other message.
-const REPLIES: [&str; 5] = ["x-dwell-done", "x-dwell-leased", "x-dwell-revoked", "x-dwell-error", "x-dwell-error-code"];
+const REPLIES: [&str; 9] = [
+    "x-dwell-done",
+    "x-dwell-leased",
+    "x-dwell-revoked",
+    "x-dwell-retry-cancelled",
+    "x-dwell-failed",
+    "x-dwell-held",
+    "x-dwell-holding-queue",
+    "x-dwell-error",
+    "x-dwell-error-code",
+];
 
 /// Returns whether `name` starts with `x-dwell-`, or a variant with uppercase or underscores.
 pub fn is_extension(name: &str) -> bool {
