@@ -55,7 +55,7 @@ pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
 pub use machine::dry_run::DryRun;
 pub use machine::erasure::PendingDeletions;
 pub use machine::error_groups::{ErrorGroup, ErrorScan};
-pub use machine::export::{ExportPage, Exported};
+pub use machine::export::{ExportPage, Exported, Omission};
 pub use machine::finished_jobs::{FinishedJob, FinishedScan, HistoryPosition};
 pub use machine::forecast::{DueCount, Forecast};
 pub use machine::fullness::{Fullness, LimitUse, QueueLimit};

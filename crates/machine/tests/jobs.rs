@@ -4,6 +4,7 @@ mod bulk;
 mod debounce;
 mod demand;
 mod error_groups;
+mod export;
 mod failed;
 mod failure_details;
 mod finished;

@@ -52,7 +52,12 @@ pub enum Destination {
 impl Destination {
     fn address(&self, mut message: v1::PublishMessage) -> PublishMessage {
         match self {
-            Destination::Exchange(name) => (message.exchange, message.mandatory) = (name.clone(), true),
+            Destination::Exchange(name) => {
+                message.exchange.clone_from(name);
+                message.timing.get_or_insert_default().was_held = true;
+                // The exchange could be replaced by one that retains nothing.
+                message.mandatory = true;
+            }
             Destination::Queue(name) if message.exchange.is_empty() => {
                 // The keys would name other queues.
                 (message.routing_key, message.additional_routing_keys) = (name.clone(), Vec::new());

@@ -53,6 +53,7 @@ optional_fields! {
         priority: u32,
         group: String,
         ttl: String,
+        ttl_from: String,
         zero_ttl: bool,
         expires_at: String,
         dedupe_id: String,
@@ -125,6 +126,7 @@ fn timing(line: &Line) -> Result<v1::Timing, LineError> {
     Ok(v1::Timing {
         visible,
         ttl_ms: line.ttl.as_deref().map(|ttl| duration_ms("ttl", ttl)).transpose()?,
+        ttl_from_ms: line.ttl_from.as_deref().map(|at| time_ms("ttl_from", at)).transpose()?,
         zero_ttl: line.zero_ttl.unwrap_or_default(),
         expires_at_ms: line.expires_at.as_deref().map(|at| time_ms("expires_at", at)).transpose()?,
         ..Default::default()
@@ -185,6 +187,7 @@ pub fn write(output: &mut impl Write, publish: v1::PublishMessage, due_at_ms: i6
         priority: present(message.priority),
         group: present(publish.group),
         ttl: timing.ttl_ms.map(|ttl_ms| format!("{ttl_ms}ms")),
+        ttl_from: timing.ttl_from_ms.map(format_time),
         zero_ttl: present(timing.zero_ttl),
         expires_at: timing.expires_at_ms.map(format_time),
         dedupe_id: present(publish.dedupe_id),

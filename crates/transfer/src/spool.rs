@@ -20,6 +20,8 @@ pub struct Exported {
     pub written: u64,
     /// The messages in states that were not selected.
     pub unselected: u64,
+    /// The messages whose place another one with the same ID takes.
+    pub superseded: u64,
     /// The messages that expire before they can be delivered.
     pub expiring: u64,
 }
@@ -65,6 +67,11 @@ impl<'a> Spool<'a> {
         }
         if !self.states.contains(&message.state()) {
             self.counts.unselected += 1;
+            return Ok(());
+        }
+        if message.superseded || message.expired {
+            self.counts.superseded += u64::from(message.superseded);
+            self.counts.expiring += u64::from(message.expired);
             return Ok(());
         }
         if message.held {
@@ -142,6 +149,14 @@ mod tests {
     }
 
     #[test]
+    fn a_message_that_cannot_run_again_is_left_out_and_does_not_block_its_group() {
+        let superseded = v1::ExportedMessage { superseded: true, blocks_group: true, ..message(1, 2000, "g") };
+        let expired = v1::ExportedMessage { expired: true, ..message(2, 10, "g") };
+        let counts = Exported { written: 1, superseded: 1, expiring: 1, ..Exported::default() };
+        assert_eq!(written(vec![superseded, expired, message(3, 20, "g")]), ("3".to_owned(), counts));
+    }
+
+    #[test]
     fn a_message_that_is_routed_during_the_export_is_written_once() {
         let held = |sequence| v1::ExportedMessage { held: true, origin: sequence, ..message(sequence, 10, "") };
         let routed = |sequence, origin| v1::ExportedMessage { origin, ..message(sequence, 10, "") };
@@ -151,7 +166,7 @@ mod tests {
     #[test]
     fn omitted_messages_are_counted() {
         let failed = v1::ExportedMessage { state: v1::MessageState::Failed.into(), ..message(1, 10, "") };
-        let counts = Exported { written: 0, unselected: 1, expiring: 1 };
+        let counts = Exported { written: 0, unselected: 1, superseded: 0, expiring: 1 };
         assert_eq!(written(vec![failed, message(3, 1000, "")]), (String::new(), counts));
     }
 }

@@ -46,16 +46,18 @@ pub async fn export(global: &GlobalArguments, arguments: ExportArguments) -> any
 
     let ExportArguments { queue, states, conditions, read } = arguments;
     let (client, filter) = (read.client(global)?, conditions.filter(global.zone())?);
-    let Exported { written, unselected, expiring } =
+    let Exported { written, unselected, superseded, expiring } =
         match export_messages(&client, &queue, &states, &filter, std::io::stdout()).await {
             Err(ExportError::Cluster(error)) => return Err(error.into()),
             Err(ExportError::Output(error)) => return Err(error.into()),
             result => result?,
         };
     notice(global.output, &format!("exported {}", plural(written, "message")));
-    for (count, reason) in
-        [(unselected, "in other states; see --state"), (expiring, "that would expire before delivery")]
-    {
+    for (count, reason) in [
+        (unselected, "in other states; see --state"),
+        (superseded, "that another message with the same ID supersedes"),
+        (expiring, "that would expire before delivery"),
+    ] {
         if count > 0 {
             notice(global.output, &format!("left out {} {reason}", plural(count, "message")));
         }

@@ -164,6 +164,8 @@ impl PublishMessage {
             on_conflict,
             recall_pattern,
             user,
+            ttl_from_ms,
+            was_held,
         } = self;
         is_same(message_id, &other.content.message_id)
             && (*priority, *delay_ms, *due_at_ms) == (other.priority, other.delay_ms, other.due_at_ms)
@@ -171,6 +173,7 @@ impl PublishMessage {
             && (*mandatory, *immediate) == (other.mandatory, other.immediate)
             && (*unique, *independent) == (other.unique, other.independent)
             && (*from_x_delay, *zero_ttl) == (other.from_x_delay, other.zero_ttl)
+            && (*ttl_from_ms, *was_held) == (other.ttl_from_ms, other.was_held)
             && *on_conflict == other.on_conflict
             && *recall_pattern == other.recall_pattern
             && is_same(routing_key, &other.routing_key)

@@ -107,6 +107,13 @@ pub struct PublishMessage {
     /// that can have this effect carries it, so that other publishes do not grow.
     #[prost(string, tag = "27")]
     pub user: String,
+    /// The time from which the TTLs count until they start again, or 0 for the time at which the message becomes ready.
+    /// A later time than that has no effect.
+    #[prost(uint64, tag = "28")]
+    pub ttl_from_ms: u64,
+    /// Whether a delayed exchange retains the message if it is already due and has no route.
+    #[prost(bool, tag = "29")]
+    pub was_held: bool,
 }
 
 /// The handling of a publish whose message ID is already in the queue.

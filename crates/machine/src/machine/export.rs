@@ -3,15 +3,18 @@
 //! The scan reads the records instead of the indexes, because a record never moves within its queue. It starts with the
 //! holding queues, whose messages can only move forward into the queue itself.
 
+mod outlook;
+
 use bytes::Bytes;
 
+use self::outlook::Outlook;
 use super::core::Machine;
 use super::message_lookup::{MessageView, PAGE_BYTES_MAX};
-use crate::command::{Filter, OnConflict};
+use crate::command::{Filter, HOLDING_QUEUE_SUFFIX, OnConflict, PublishMessage, RoutingOverride};
 use crate::limits::{BROWSE_STEP_MAX, QUERY_READ_BYTES_MAX};
-use crate::record::{DedupeKind, GroupRecord};
+use crate::record::{DedupeKind, GroupRecord, MessageRecord, Ticket};
 use crate::refusal::Refusal;
-use crate::state::{Located, Queue, held, message_records, messages};
+use crate::state::{Located, MessageState, Queue, held, message_records, messages};
 use crate::store::{ReadExt, RecordKey, StoreRead, StoreResult, Table, Value, key};
 
 /// The number of records to read at a time if they are keyed by due time, and therefore small.
@@ -20,8 +23,13 @@ const SMALL_ROWS: usize = 250;
 /// A message, with everything that is needed to publish it again.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Exported {
-    /// The message. Its `dedupe_id` is empty unless the queue still enforces it.
+    /// The message. Its `dedupe_id` is empty unless the queue still enforces it, and its due time is the one
+    /// that pending conflicts will give it.
     pub view: MessageView,
+    /// The reason that the message must not be published again, if there is one.
+    pub omission: Option<Omission>,
+    /// The time from which its own or the queue's TTL counts, or 0 if no TTL decides when it expires.
+    pub ttl_from_ms: u64,
     /// Whether the deduplication ID lasts as long as the message.
     pub is_unique: bool,
     /// Whether the exported queue is a holding queue that has yet to route the message.
@@ -34,6 +42,51 @@ pub struct Exported {
     pub is_held: bool,
     /// A number that routing preserves, or 0 if the message was in the queue itself when the scan started.
     pub origin: u64,
+}
+
+/// The reason that the exported queue would never deliver a message again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Omission {
+    /// Another message with its ID takes its place.
+    Superseded,
+    /// Its deadline has passed, or passes before it is due.
+    Expired,
+}
+
+impl Exported {
+    /// Returns the publish that imports the message into `queue`, which must be a holding queue if it awaits routing.
+    pub fn to_publish(&self, queue: &str) -> PublishMessage {
+        let record = &self.view.record;
+        let additional_keys = record.additional_keys.clone();
+        let (exchange, routing_key, routing_override) = if self.awaits_routing {
+            let exchange = queue.strip_suffix(HOLDING_QUEUE_SUFFIX).unwrap_or(queue);
+            (exchange, record.routing_key.as_str(), Some(RoutingOverride { additional_keys, queue: String::new() }))
+        } else if record.exchange.is_empty() {
+            ("", queue, None)
+        } else {
+            let routing_override = RoutingOverride { additional_keys, queue: queue.to_owned() };
+            (record.exchange.as_str(), record.routing_key.as_str(), Some(routing_override))
+        };
+        PublishMessage {
+            exchange: exchange.to_owned(),
+            routing_key: routing_key.to_owned(),
+            routing_override: routing_override.map(Box::new),
+            content: record.content.clone(),
+            priority: record.priority.max(record.published_priority),
+            group: record.group.clone(),
+            due_at_ms: self.view.due_at_ms,
+            ttl_ms: record.published_ttl_ms,
+            ttl_from_ms: self.ttl_from_ms,
+            // The flag can also come from the queue, whose TTL then replaces the published one.
+            zero_ttl: record.zero_ttl && record.ttl_ms == record.published_ttl_ms,
+            expires_at_ms: record.published_expiry_ms,
+            dedupe_id: record.dedupe_id.clone(),
+            unique: self.is_unique,
+            on_conflict: self.on_conflict,
+            was_held: self.awaits_routing,
+            ..PublishMessage::default()
+        }
+    }
 }
 
 /// One page of an export.
@@ -100,7 +153,8 @@ impl Machine {
                 None => (cursor.from, cursor.last) = (start_of(queue.id), last),
             }
         }
-        let mut scan = Scan { machine: self, queue, filter, cursor, bytes_read: 0 };
+        let outlook = Outlook::new(&self.state, queue);
+        let mut scan = Scan { machine: self, queue, filter, outlook, cursor, bytes_read: 0 };
         let messages = scan.read_page(store)?;
         let next = (scan.cursor.from != end_of(queue.id)).then(|| scan.cursor.encode());
         Ok(Ok(ExportPage { messages, next }))
@@ -112,11 +166,20 @@ fn end_of(queue: u64) -> RecordKey {
     RecordKey { queue, due_ms: u64::MAX, sequence: u64::MAX }
 }
 
+/// Returns the time from which the TTL that ends a message counts, or 0 if its deadline comes first or it has no TTL.
+fn ttl_start_ms(ticket: &Ticket, record: &MessageRecord) -> u64 {
+    if ticket.expires_at_ms == 0 || ticket.expires_at_ms == record.published_expiry_ms {
+        return 0;
+    }
+    ticket.expires_at_ms.saturating_sub(record.ttl_ms)
+}
+
 /// The reader of one page, whose records all come from the same queue or holding queue.
 struct Scan<'a> {
     machine: &'a Machine,
     queue: &'a Queue,
     filter: &'a Filter,
+    outlook: Outlook<'a>,
     cursor: Cursor,
     bytes_read: u64,
 }
@@ -162,7 +225,7 @@ impl Scan<'_> {
         };
         let Some(found) = found else { return Ok(None) };
         let (ticket, is_held) = (found.ticket, at.queue != self.queue.id);
-        let Some(mut view) = self.matching_view(store, at.queue, found)? else { return Ok(None) };
+        let Some(mut view) = self.matching_view(store, at.queue, found.clone())? else { return Ok(None) };
         // Once its window has ended, other messages can have the same ID.
         if self.queue.dedupe.find(store, &machine.state.clock, &record.dedupe_id)? != Some(at.sequence) {
             view.record.dedupe_id.clear();
@@ -172,12 +235,30 @@ impl Scan<'_> {
             // The due time already includes the delay.
             held::mark_delay_applied(&mut view.record.content);
         }
+        let due_ms = if awaits_routing {
+            Some(view.due_at_ms)
+        } else {
+            self.outlook.due_ms(store, &found, &record, &mut self.bytes_read)?
+        };
+        view.due_at_ms = due_ms.unwrap_or(view.due_at_ms);
+        let is_late = (1..=view.due_at_ms.max(machine.now_ms())).contains(&record.published_expiry_ms);
+        let omission = if due_ms.is_none() { Some(Omission::Superseded) } else { is_late.then_some(Omission::Expired) };
+        let ttl_from_ms = match view.state {
+            _ if awaits_routing => 0,
+            MessageState::Scheduled if is_held || view.due_at_ms != found.position.due_at_ms => {
+                let has_ttl = record.ttl_ms != 0 || is_held && self.queue.settings().message_ttl_ms != 0;
+                if has_ttl { view.due_at_ms } else { 0 }
+            }
+            _ => ttl_start_ms(&ticket, &record),
+        };
         let group: Option<GroupRecord> = match ticket.group {
             0 => None,
             group => store.get_record(Table::Groups, &key::group(at.queue, group))?,
         };
         let origin = record.moved_from.as_ref().map_or(record.version_or(at.sequence), |from| from.sequence);
         Ok(Some(Exported {
+            omission,
+            ttl_from_ms,
             is_unique: ticket.dedupe == i32::from(DedupeKind::Unique) && !view.record.dedupe_id.is_empty(),
             awaits_routing,
             on_conflict: record.on_conflict_in(at.queue).filter(|_| awaits_routing),

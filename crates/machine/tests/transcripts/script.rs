@@ -317,6 +317,8 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         independent: words.flag("independent"),
         routing_override: routing_override(words),
         zero_ttl: words.flag("zero_ttl"),
+        ttl_from_ms: 0,
+        was_held: false,
         from_x_delay: false,
         on_conflict: None,
         recall_pattern: None,

@@ -96,7 +96,9 @@ async fn a_round_trip_keeps_content_options_and_routing() {
         "expires_at": in_hours(9), "dedupe_id": "d", "unique": true, "exchange": "later", "routing_key": "other",
     });
     node.import("q", std::slice::from_ref(&message)).await.unwrap();
-    assert_eq!(node.export("q").await, [message.clone()]);
+    let mut exported = message.clone();
+    exported["ttl_from"] = message["due_at"].clone();
+    assert_eq!(node.export("q").await, [exported]);
 
     message["additional_routing_keys"] = json!(["k"]);
     node.import("later@delayed", std::slice::from_ref(&message)).await.unwrap();
@@ -116,7 +118,49 @@ async fn an_export_keeps_a_zero_ttl_and_cc_keys_but_hides_bcc_keys() {
     });
     node.import("q", std::slice::from_ref(&message)).await.unwrap();
     message["additional_routing_keys"] = json!(["cc"]);
+    message["ttl_from"] = message["due_at"].clone();
     assert_eq!(node.export("q").await, [message]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn superseded_messages_are_not_exported() {
+    let node = Node::start().await;
+    node.run("publish q --id leased --body leased-v1").await;
+    node.run("receive q --no-ack").await;
+    node.run("publish q --id leased --body leased-v2 --on-conflict replace").await;
+    node.run("publish --exchange later --key k --id held --body held-v1 --delay 2h").await;
+    node.run("publish q --id held --body held-v2 --on-conflict replace --delay 1h").await;
+    assert_eq!(bodies(&node.export("q").await), ["leased-v2", "held-v2"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn running_ttls_keep_their_deadlines_without_becoming_fixed() {
+    let node = Node::start().await;
+    for queue in ["source", "copy"] {
+        node.run(&format!("queue declare {queue} --message-ttl 2h")).await;
+    }
+    node.run("publish source --body own --ttl 1h").await;
+    node.run("publish source --body queue").await;
+    let exported = node.export("source").await;
+    node.import("copy", &exported).await.unwrap();
+    let expiries = async |queue: &str| -> Vec<Value> {
+        let listed = node.run(&format!("browse {queue} --json")).await;
+        listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["expires_at"].take()).collect()
+    };
+    assert_eq!(expiries("copy").await, expiries("source").await);
+    assert!(exported.iter().all(|line| line["expires_at"].is_null()), "{exported:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `transfer` feature: `make test-cluster`"]
+async fn a_holding_queue_retains_a_due_line_without_a_route() {
+    let node = Node::start().await;
+    let line = |key: &str| json!({ "body": key, "due_at": in_hours(0), "routing_key": key });
+    node.import("later@delayed", &[line("typo"), line("k")]).await.unwrap();
+    assert_eq!(bodies(&node.export("later@delayed --state retained").await), ["typo"]);
+    assert_eq!(bodies(&node.export("q").await), ["k"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,6 +27,8 @@ pub(crate) struct Draft {
     /// record.
     pub body_bytes: u64,
     pub due: Due,
+    /// See [`PublishMessage::ttl_from_ms`].
+    pub ttl_from_ms: u64,
     pub dedupe: DedupeKind,
     /// Whether routing is deferred until the message is due. See [`Ticket::routes_due`].
     pub routes_due: bool,
@@ -83,6 +85,7 @@ impl Draft {
             row,
             body_bytes,
             due,
+            ttl_from_ms: message.ttl_from_ms,
             dedupe,
             routes_due: false,
             on_conflict: message.on_conflict,
@@ -109,6 +112,7 @@ impl Draft {
             row,
             body_bytes: ticket.bytes,
             due,
+            ttl_from_ms: 0,
             dedupe: DedupeKind::None,
             routes_due: false,
             on_conflict: None,
@@ -184,7 +188,7 @@ fn register(
     }
     row.due_at_ms = draft.due.resolve(now_ms, queue.settings().default_delay_ms);
     row.ttl_ms = min_nonzero(row.ttl_ms, queue.settings().message_ttl_ms);
-    row.expires_at_ms = row.expiry_if_ready_at(row.due_at_ms.max(now_ms));
+    row.expires_at_ms = row.expiry_if_ready_at(min_nonzero(row.due_at_ms.max(now_ms), draft.ttl_from_ms));
     // Copy the body, because it is a slice of the log entry's buffer. Otherwise, one long-lived message would keep the
     // whole entry in memory.
     row.content.body = Bytes::copy_from_slice(&row.content.body);
@@ -282,7 +286,7 @@ fn place(
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Died(reason))?;
     } else if position.due_at_ms > now_ms || delay::must_follow_release(step, queue_id, position, &ticket)? {
         delay::schedule(step, queue_id, position, ticket);
-    } else if ticket.routes_due && row.conflict_action.is_some() {
+    } else if ticket.routes_due {
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Routed)?;
     } else {
         step.timers.arm_expiry(step.store, queue_id, position, ticket);

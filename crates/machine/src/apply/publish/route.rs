@@ -146,6 +146,9 @@ impl Resolver<'_> {
         }
         match self.state.find(&message.exchange, keys, &message.content, budget) {
             Err(Refusal::ExchangeNotFound { .. }) if message.independent => Ok(Route::Found(Targets::default())),
+            Ok(targets) if message.was_held && targets.queues.is_empty() => {
+                Ok(self.state.queues.holding_queue(&message.exchange).map_or(Route::Found(targets), Route::Held))
+            }
             found => Ok(Route::Found(found?)),
         }
     }

@@ -123,6 +123,8 @@ pub(super) fn publish_message(
         routing_override,
         from_x_delay: timing.from_x_delay,
         zero_ttl: timing.zero_ttl,
+        ttl_from_ms: optional_time("timing.ttl_from_ms", timing.ttl_from_ms, now_ms)?,
+        was_held: timing.was_held,
         // An explicit delay of 0 overrides the queue's default delay.
         immediate: timing.visible == Some(Visible::DelayMs(0)),
         on_conflict: None,

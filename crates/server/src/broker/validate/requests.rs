@@ -237,6 +237,8 @@ fn message() -> v1::PublishMessage {
         visible,
         ttl_ms: Some(60_000),
         expires_at_ms: Some(SOON_MS),
+        ttl_from_ms: None,
+        was_held: false,
     };
     v1::PublishMessage {
         routing_key: "q".to_owned(),

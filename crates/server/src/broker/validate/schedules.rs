@@ -55,7 +55,11 @@ pub fn declare_schedule(
 /// Checks that a schedule can publish this message repeatedly. The message must not have absolute times or routing
 /// overrides, and must not be too large.
 fn recurring(message: machine::PublishMessage) -> Checked<machine::PublishMessage> {
-    for (field, at_ms) in [("timing.due_at_ms", message.due_at_ms), ("timing.expires_at_ms", message.expires_at_ms)] {
+    for (field, at_ms) in [
+        ("timing.due_at_ms", message.due_at_ms),
+        ("timing.expires_at_ms", message.expires_at_ms),
+        ("timing.ttl_from_ms", message.ttl_from_ms),
+    ] {
         if at_ms != 0 {
             return invalid(
                 field,

@@ -121,6 +121,8 @@ fn timing_to_proto(message: &PublishMessage) -> v1::Timing {
         visible,
         ttl_ms: optional(message.ttl_ms),
         expires_at_ms: optional(message.expires_at_ms),
+        ttl_from_ms: optional(message.ttl_from_ms),
+        was_held: message.was_held,
     }
 }
 
@@ -178,6 +180,8 @@ mod tests {
                     visible: Some(visible),
                     ttl_ms: Some(9),
                     expires_at_ms: None,
+                    ttl_from_ms: None,
+                    was_held: true,
                 }),
                 exchange: "e".into(),
                 mandatory: true,

@@ -1,0 +1,194 @@
+//! Predicts the conflicts that a queue has yet to resolve.
+//!
+//! An import publishes every message anew, without its version, lease or delayed exchange. An export therefore applies
+//! those conflicts in advance. It applies only those whose outcome does not depend on how fast consumers are.
+
+use std::sync::Arc;
+
+use crate::command::ConflictAction;
+use crate::record::MessageRecord;
+use crate::state::versions::Arrival;
+use crate::state::{Entry, Located, MessageState, Queue, RecallPatterns, State, message_records, messages};
+use crate::store::{StoreRead, StoreResult};
+
+/// The minimum charge for reading another message with the same ID, in bytes.
+const LOOKUP_BYTES: u64 = 256;
+
+/// A message with the ID in question.
+struct Version {
+    found: Located,
+    row: Arc<MessageRecord>,
+}
+
+impl Version {
+    fn number(&self) -> u64 {
+        self.row.version_or(self.found.position.sequence)
+    }
+
+    fn due_ms(&self) -> u64 {
+        self.found.position.due_at_ms
+    }
+
+    /// Returns whether no consumer can have received the message by `at_ms`.
+    fn waits_beyond(&self, at_ms: u64) -> bool {
+        self.found.state == MessageState::Scheduled && self.due_ms() > at_ms
+    }
+}
+
+/// The predictions for one queue.
+pub(super) struct Outlook<'a> {
+    state: &'a State,
+    queue: &'a Queue,
+    patterns: RecallPatterns,
+    /// Whether messages may be held for the queue, and a conflict action has been used on either side.
+    has_pending_conflicts: bool,
+}
+
+impl<'a> Outlook<'a> {
+    pub fn new(state: &'a State, queue: &'a Queue) -> Outlook<'a> {
+        let holdings = state.contents(queue.id).holding_queues();
+        let has_pending_conflicts =
+            holdings.iter().any(|id| queue.newest_version() != 0 || state.queues[*id].newest_version() != 0);
+        Outlook { state, queue, patterns: RecallPatterns::default(), has_pending_conflicts }
+    }
+
+    /// Returns the time at which a message of the queue, or one that is held for it, will be due. Returns `None` if
+    /// another message with its ID will take its place.
+    pub fn due_ms(
+        &mut self,
+        store: &impl StoreRead,
+        found: &Located,
+        row: &MessageRecord,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Option<u64>> {
+        let sequence = found.position.sequence;
+        let is_superseded = match found.state {
+            _ if row.content.message_id.is_empty() => false,
+            MessageState::Ready => false,
+            MessageState::Leased => self.has_successor(store, sequence, bytes_read)?,
+            MessageState::Retained | MessageState::Failed => {
+                let arrival = self.arrival(row, row.version_or(sequence));
+                arrival.superseded_by(store, &mut self.patterns, bytes_read)?.is_some()
+            }
+            MessageState::Scheduled if self.has_pending_conflicts => {
+                return self.after_routing(store, found, row, bytes_read);
+            }
+            MessageState::Scheduled => {
+                found.ticket.routes_due && self.arrival(row, row.version_or(sequence)).has_finished_newer(store)?
+            }
+        };
+        Ok((!is_superseded).then_some(found.position.due_at_ms))
+    }
+
+    fn arrival<'r>(&self, row: &'r MessageRecord, version: u64) -> Arrival<'r>
+    where
+        'a: 'r,
+    {
+        Arrival { queue: self.queue, row, version, now_ms: self.state.clock.now_ms() }
+    }
+
+    /// Returns whether a successor would take the place of a leased message that is requeued. An import has that effect.
+    fn has_successor(&mut self, store: &impl StoreRead, sequence: u64, bytes_read: &mut u64) -> StoreResult<bool> {
+        let successor = self.queue.leases.get(sequence).map_or(0, |lease| lease.successor);
+        let successor = if successor == 0 { None } else { self.read_viable(store, successor, bytes_read)? };
+        Ok(successor.is_some_and(|it| {
+            !it.found.state.is_parked() && self.patterns.allows(it.row.recall_pattern.as_deref(), &self.queue.name)
+        }))
+    }
+
+    /// Reads a message of the queue, unless it expires before it can be delivered.
+    fn read_viable(&self, store: &impl StoreRead, sequence: u64, bytes_read: &mut u64) -> StoreResult<Option<Version>> {
+        let Some(found) = messages::locate(store, self.queue, sequence)? else { return Ok(None) };
+        *bytes_read += LOOKUP_BYTES.max(found.ticket.read_bytes());
+        if found.state != MessageState::Leased && self.expires_first(&found) {
+            return Ok(None);
+        }
+        Ok(message_records::read(store, self.queue.id, sequence, &found.ticket)?.map(|row| Version { found, row }))
+    }
+
+    fn expires_first(&self, found: &Located) -> bool {
+        found.ticket.is_expired(found.position.due_at_ms.max(self.state.clock.now_ms()))
+    }
+
+    /// Returns the due time of a scheduled message, if it remains after all held messages with its ID have arrived.
+    fn after_routing(
+        &mut self,
+        store: &impl StoreRead,
+        found: &Located,
+        row: &MessageRecord,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Option<u64>> {
+        let page = self.state.contents(self.queue.id).with_id(store, &row.content.message_id, 0)?;
+        *bytes_read += page.bytes_read;
+        let mut present = Vec::new();
+        for sequence in page.sequences.iter().filter(|it| !page.entries.is_empty() && !page.entries.contains_key(it)) {
+            let version = self.read_viable(store, *sequence, bytes_read)?;
+            present.extend(version.filter(|it| it.row.content.message_id == row.content.message_id));
+        }
+        let mut arriving = Vec::new();
+        for entry in page.entries.into_values() {
+            let Entry::Held(mut held) = entry else { continue };
+            let action = held.row.on_conflict_in(self.queue.id);
+            let action = self.patterns.permitted(action, held.row.recall_pattern.as_deref(), &self.queue.name);
+            held.row.conflict_action = action.map(|it| it.action);
+            if !self.expires_first(&held.found) {
+                arriving.push(Version { found: held.found, row: Arc::new(held.row) });
+            }
+        }
+        let is_asked = |it: &&Version| it.found.position.sequence == found.position.sequence;
+        if !present.iter().chain(&arriving).any(|it| is_asked(&it)) {
+            return Ok(Some(found.position.due_at_ms));
+        }
+        arriving.sort_by_key(|it| it.found.position);
+        for new in arriving {
+            self.arrive(store, &mut present, new)?;
+        }
+        Ok(present.iter().find(is_asked).map(Version::due_ms))
+    }
+
+    /// Applies the conflict rules to a held message that arrives at its due time.
+    fn arrive(&mut self, store: &impl StoreRead, present: &mut Vec<Version>, mut new: Version) -> StoreResult<()> {
+        let queue_id = self.queue.id;
+        let at_ms = new.due_ms();
+        let number = new.number();
+        let arrival = self.arrival(&new.row, number);
+        // A replacement also supersedes older versions after it has finished.
+        let supersedes = |other: &Version| {
+            (other.row.replaces_in(queue_id) || other.waits_beyond(at_ms))
+                && arrival.yields_to(other.found.position.sequence, &other.row, &mut self.patterns)
+        };
+        if arrival.has_finished_newer(store)? || present.iter().any(supersedes) {
+            return Ok(());
+        }
+        let action_of = |it: &Version| it.row.on_conflict_in(queue_id).map(|rule| rule.action());
+        let is_older = |it: &Version| it.waits_beyond(at_ms) && it.number() < number;
+        match (action_of(&new), present.iter_mut().rfind(|it| is_older(it))) {
+            (None, _) => {
+                let gives_way = |it: &mut Version| {
+                    arrival.is_kept_by(it.found.position.sequence, &it.row)
+                        && it.waits_beyond(at_ms)
+                        && !it.found.ticket.was_received()
+                };
+                for newer in present.extract_if(.., gives_way) {
+                    if action_of(&newer) == Some(ConflictAction::ReplaceDueTime) {
+                        new.found.position.due_at_ms = newer.due_ms();
+                    }
+                }
+            }
+            (Some(_), None) => {}
+            (Some(ConflictAction::Keep), Some(_)) => return Ok(()),
+            (Some(ConflictAction::ReplaceDueTime), Some(old)) => {
+                old.found.position.due_at_ms = at_ms;
+                return Ok(());
+            }
+            (Some(action), Some(old)) => {
+                if action == ConflictAction::ReplaceBody {
+                    new.found.position.due_at_ms = old.due_ms();
+                }
+                present.retain(|it| !is_older(it));
+            }
+        }
+        present.push(new);
+        Ok(())
+    }
+}
