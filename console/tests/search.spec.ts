@@ -44,6 +44,31 @@ test("everything for customer 42 is found with one search and cancelled with one
   await expect(ui.card("0 messages found")).toContainText("Searched 3,000 messages");
 });
 
+test("the schedules of customer 42 are listed, mentioned by a recall, paused and deleted", async ({
+  page,
+  broker,
+  ui,
+}) => {
+  await broker.createQueue("renewals", [{ headers }]);
+  await broker.createSchedule("c42-invoice", { every: "30d", message: { queue: "renewals", body: "", headers } });
+  await broker.createSchedule("c7-invoice", { every: "30d", message: { queue: "renewals", body: "" } });
+  await page.goto("/messages?header=customer%3D42");
+  await expect(ui.card("1 schedule found")).toContainText(/c42-invoice.*Active/);
+  await ui.expectAccessible();
+
+  await ui.button("Recall all").click();
+  await expect(ui.dialog).toContainText("1 schedule will go on publishing matching messages: c42-invoice.");
+  await ui.button("Cancel").click();
+
+  await ui.button("Pause").click();
+  await ui.dialog.getByRole("button", { name: "Pause" }).click();
+  await expect(ui.row("c42-invoice")).toContainText("Paused");
+  await ui.button("Delete").click();
+  await ui.dialog.getByRole("button", { name: "Delete" }).click();
+  await expect(ui.card("1 schedule found")).toBeHidden();
+  await expect(ui.card("1 message found")).toBeVisible();
+});
+
 test("a selection across queues is rescheduled, and all failures are retried", async ({ page, broker, ui }) => {
   await seed(broker);
   await page.goto("/messages?id=c42");

@@ -52,6 +52,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".dwell.v1.Binding.header_types")
         .btree_map(".dwell.v1.Failure.metadata")
         .btree_map(".dwell.v1.Filter.headers")
+        .btree_map(".dwell.v1.ListSchedulesRequest.headers")
         .btree_map(".dwell.v1.User.namespaces")
         .btree_map(".dwell.peer.v1.AnnounceResponse.compaction_pressure")
         .btree_map(".externalscaler.ScaledObjectRef.scalerMetadata")

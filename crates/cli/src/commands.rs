@@ -1,6 +1,7 @@
 //! The subcommands. Each module implements a command or a group of related commands.
 
 mod delay_queues;
+mod matching_schedules;
 mod pause;
 
 pub mod transfer;

@@ -65,6 +65,7 @@ pub use machine::message_lookup::{Found, MessageView};
 pub use machine::pause::{PauseStatus, pause_restored};
 pub use machine::push::PushQueue;
 pub use machine::restore::{bootstrap_namespace, rebootstrap};
+pub use machine::schedule_search::ScheduleSearch;
 pub use machine::search::{Search, SearchMatch, SearchPurpose, SearchStep};
 pub use machine::status::{TimeZonesView, Usage};
 pub use machine::timeline::{Timeline, TimelineBucket, TimelineScan};

@@ -4,6 +4,7 @@ pub(crate) mod core;
 pub(crate) mod status;
 pub(crate) mod erasure;
 pub(crate) mod views;
+pub(crate) mod schedule_search;
 pub(crate) mod consumers;
 pub(crate) mod push;
 pub(crate) mod vitals;

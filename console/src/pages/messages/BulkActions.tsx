@@ -10,6 +10,7 @@ import { Permitted } from "../../ui/Permitted";
 import { QueuePicker } from "../../ui/QueuePicker";
 import { BulkDialog } from "./BulkDialog";
 import { DueFields, dueFrom } from "./DueFields";
+import { ActiveSchedulesNotice } from "./MatchingSchedules";
 import { type Search, STATES, toFilter } from "./search";
 
 /** The states of messages that a queue has given up on. A dead letter is ready in its dead-letter queue. */
@@ -49,6 +50,7 @@ export function BulkActions({ queue, search, canRetry }: BulkActionsProps) {
         queue={queue}
         body={{ filter }}
         scope={scope}
+        recallNote={<ActiveSchedulesNotice queue={queue} search={search} />}
         retry={canRetry && isRetryableState ? retry : undefined}
         move={queue ? { filter } : undefined}
         canRun={search.state === "scheduled"}
@@ -81,6 +83,7 @@ interface ActionsProps {
   body: Pick<Selection, "filter" | "handles">;
   /** A description of the messages, which the dialogs show. */
   scope: Record<string, ComponentChildren>;
+  recallNote?: ComponentChildren;
   retry?: BulkOperation;
   /** The messages to move. Without states in the filter, failed and retained ones would stay. */
   move?: ActionsProps["body"];
@@ -88,7 +91,7 @@ interface ActionsProps {
   canReschedule: boolean;
 }
 
-function Actions({ noun, queue, body, scope, retry, move, canRun, canReschedule }: ActionsProps) {
+function Actions({ noun, queue, body, scope, recallNote, retry, move, canRun, canReschedule }: ActionsProps) {
   const omitted = body.filter && !body.filter.states && (
     <p class="muted small">Failed and retained messages are not included.</p>
   );
@@ -137,6 +140,7 @@ function Actions({ noun, queue, body, scope, retry, move, canRun, canReschedule 
   const recallDialog = (
     <BulkDialog title="Recall messages" operation={{ queue, kind: "recall", body }}>
       <Properties values={scope} />
+      {recallNote}
     </BulkDialog>
   );
   return (

@@ -7,6 +7,7 @@ import { Empty, ErrorNotice, Notice } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
 import { BulkActions, isRetryable } from "./BulkActions";
 import { Departed } from "./Departed";
+import { MatchingSchedules } from "./MatchingSchedules";
 import { MessageTable } from "./MessageTable";
 import { StateTabs } from "./StateTabs";
 import { type Search, toFilter } from "./search";
@@ -73,6 +74,7 @@ export function SearchResults({ queue, search, hint }: SearchResultsProps) {
           </div>
         )}
       </Card>
+      <MatchingSchedules queue={queue} search={search} />
       {done &&
         search.id_prefix &&
         !search.state &&

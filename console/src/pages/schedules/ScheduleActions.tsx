@@ -1,7 +1,7 @@
 import { Pause, Pencil, Play, Trash2, Zap } from "lucide-preact";
 import { useLocation } from "preact-iso/router";
 import { api, write } from "../../api/client";
-import type { ScheduleDetails } from "../../api/schema";
+import type { Schedule, ScheduleDetails } from "../../api/schema";
 import { href } from "../../lib/navigation";
 import { ActionDialog, DialogButton } from "../../ui/dialog";
 import { Permitted } from "../../ui/Permitted";
@@ -10,10 +10,8 @@ import { ScheduleDialog } from "./ScheduleDialog";
 
 export function ScheduleActions({ schedule }: { schedule: ScheduleDetails }) {
   const { route } = useLocation();
-  const { name, paused } = schedule;
+  const { name } = schedule;
   const request = { params: { path: { schedule: name } } };
-  const verb = paused ? "Resume" : "Pause";
-  const toggle = () => write(api.POST(`/api/v1/schedules/{schedule}/${paused ? "resume" : "pause"}`, request));
 
   async function trigger() {
     const { outcome, error } = await write(api.POST("/api/v1/schedules/{schedule}/trigger", request));
@@ -22,17 +20,39 @@ export function ScheduleActions({ schedule }: { schedule: ScheduleDetails }) {
     else showToast("warning", "The outcome is unknown. Check the destination queue.");
   }
 
-  async function remove() {
-    await write(api.DELETE("/api/v1/schedules/{schedule}", request));
-    showToast("success", "The schedule was deleted.");
-    route(href("/schedules"));
-  }
-
   const triggerDialog = (
     <ActionDialog title="Trigger schedule" verb="Trigger" run={trigger}>
       <p>The schedule publishes its message now. Regular firings are not affected.</p>
     </ActionDialog>
   );
+  return (
+    <>
+      <Permitted to="write" on={name}>
+        <DialogButton label="Trigger" icon={Zap} dialog={triggerDialog} />
+      </Permitted>
+      <StopActions schedule={schedule} onDeleted={() => route(href("/schedules"))} />
+      <Permitted to="configure" on={name}>
+        {/* Saving a schedule without its content would erase that content. */}
+        {!schedule.content_hidden && (
+          <DialogButton label="Edit" icon={Pencil} variant="primary" dialog={<ScheduleDialog schedule={schedule} />} />
+        )}
+      </Permitted>
+    </>
+  );
+}
+
+/** The buttons that pause, resume and delete a schedule. */
+export function StopActions({ schedule: { name, paused }, onDeleted }: { schedule: Schedule; onDeleted?: () => void }) {
+  const request = { params: { path: { schedule: name } } };
+  const verb = paused ? "Resume" : "Pause";
+  const toggle = () => write(api.POST(`/api/v1/schedules/{schedule}/${paused ? "resume" : "pause"}`, request));
+
+  async function remove() {
+    await write(api.DELETE("/api/v1/schedules/{schedule}", request));
+    showToast("success", "The schedule was deleted.");
+    onDeleted?.();
+  }
+
   const pauseDialog = (
     <ActionDialog title={`${verb} schedule`} verb={verb} run={toggle}>
       <p>{paused ? "The schedule starts firing again." : "The schedule does not fire until you resume it."}</p>
@@ -46,18 +66,9 @@ export function ScheduleActions({ schedule }: { schedule: ScheduleDetails }) {
     </ActionDialog>
   );
   return (
-    <>
-      <Permitted to="write" on={name}>
-        <DialogButton label="Trigger" icon={Zap} dialog={triggerDialog} />
-      </Permitted>
-      <Permitted to="configure" on={name}>
-        <DialogButton label={verb} icon={paused ? Play : Pause} dialog={pauseDialog} />
-        <DialogButton label="Delete" icon={Trash2} variant="danger" dialog={deleteDialog} />
-        {/* Saving a schedule without its content would erase that content. */}
-        {!schedule.content_hidden && (
-          <DialogButton label="Edit" icon={Pencil} variant="primary" dialog={<ScheduleDialog schedule={schedule} />} />
-        )}
-      </Permitted>
-    </>
+    <Permitted to="configure" on={name}>
+      <DialogButton label={verb} icon={paused ? Play : Pause} dialog={pauseDialog} />
+      <DialogButton label="Delete" icon={Trash2} variant="danger" dialog={deleteDialog} />
+    </Permitted>
   );
 }

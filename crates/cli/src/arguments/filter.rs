@@ -66,6 +66,11 @@ impl ConditionArguments {
         Ok(given.flatten().chain(self.retrying.then(|| "--retrying".to_owned())).collect())
     }
 
+    /// Returns `true` if there is a condition on a header or the message ID.
+    pub fn concern_content(&self) -> bool {
+        !self.headers.is_empty() || self.message_id_prefix.is_some()
+    }
+
     /// Builds a filter from the conditions.
     pub fn filter(&self, zone: LocalZone<'_>) -> anyhow::Result<Filter> {
         let mut filter = if self.retrying { Filter::new().retrying() } else { Filter::new() };

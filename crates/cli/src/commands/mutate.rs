@@ -186,6 +186,7 @@ impl SelectorArguments {
 }
 
 pub async fn recall(global: &GlobalArguments, arguments: SelectorArguments) -> anyhow::Result<()> {
+    super::matching_schedules::mention(global, arguments.scope.queue.as_deref(), &arguments.filter.conditions).await?;
     run(global, &arguments, Change::Recall).await
 }
 

@@ -4,16 +4,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clap::Args;
-use dwell_client::{MessageState, SearchProgress, StoredMessage};
+use dwell_client::{MessageState, SchedulePage, SearchProgress, StoredMessage};
 use dwell_http::resources;
 use futures::TryStreamExt as _;
 use serde_json::json;
 
+use super::matching_schedules;
 use crate::arguments::filter::ConditionArguments;
 use crate::arguments::{GlobalArguments, ReadArguments, one_of};
 use crate::errors::incomplete::Incomplete;
 use crate::output::render::{failures_text, handle_text, value_name};
-use crate::output::{self, OutputFormat, plural};
+use crate::output::{self, Listed as _, OutputFormat, plural};
 use crate::time::format_time_ms;
 
 /// The "Exit status" help text.
@@ -35,7 +36,7 @@ pub struct SearchArguments {
     states: Vec<MessageState>,
     #[command(flatten)]
     conditions: ConditionArguments,
-    /// Maximum number of messages to list, up to 1000. All matches are counted
+    /// Maximum number of messages, and of schedules, to list, up to 1000. All matching messages are counted
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: u32,
     #[command(flatten)]
@@ -57,9 +58,18 @@ pub async fn run(global: &GlobalArguments, arguments: SearchArguments) -> anyhow
             noticed = Instant::now();
         }
     }
+    let schedules = matching_schedules::find(global, &client, queue.as_deref(), &conditions, limit).await?;
     match global.output {
-        OutputFormat::Json => output::line(json!(resources::SearchResult::from(result.clone())))?,
-        OutputFormat::Table => print(&result)?,
+        OutputFormat::Json => {
+            let mut value = json!(resources::SearchResult::from(result.clone()));
+            value["schedules"] = schedules.schedules.iter().map(|schedule| schedule.to_json()).collect();
+            value["has_more_schedules"] = json!(!schedules.next_page_token.is_empty());
+            output::line(value)?;
+        }
+        OutputFormat::Table => {
+            print(&result)?;
+            print_schedules(&schedules)?;
+        }
     }
     if result.queues_denied > 0 {
         let (queues, names) = (plural(result.queues_denied, "queue"), result.denied_names.join(", "));
@@ -81,6 +91,17 @@ fn print(result: &SearchProgress) -> anyhow::Result<()> {
     let cut = if listed < result.matched { format!("; {listed} listed") } else { String::new() };
     let (found, queues) = (plural(result.matched, "message"), plural(result.queues_searched, "queue"));
     output::line(format!("{found} found, {queues} searched{cut}"))
+}
+
+fn print_schedules(page: &SchedulePage) -> anyhow::Result<()> {
+    if page.schedules.is_empty() {
+        return Ok(());
+    }
+    output::line("")?;
+    output::list(OutputFormat::Table, &page.schedules)?;
+    let more = if page.next_page_token.is_empty() { "" } else { "more than " };
+    let found = plural(page.schedules.len() as u64, "schedule");
+    output::line(format!("{more}{found} found; {}", matching_schedules::REMEDY))
 }
 
 fn row(stored: &StoredMessage) -> [String; 6] {

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 
+use crate::client::inventory::Filter;
 use crate::client::{Client, PAGE};
 use crate::connection::retry::Policy;
 use crate::types::error::Error;
@@ -297,8 +298,36 @@ impl Client {
     /// Returns all schedules whose names start with `prefix`, sorted by name.
     pub async fn list_schedules(&self, prefix: impl Into<String>) -> Result<Vec<v1::Schedule>, Error> {
         let prefix: String = prefix.into();
-        let request = |page_token| v1::ListSchedulesRequest { prefix: prefix.clone(), page_size: PAGE, page_token };
+        let request = |page_token| v1::ListSchedulesRequest {
+            prefix: prefix.clone(),
+            page_size: PAGE,
+            page_token,
+            ..Default::default()
+        };
         self.read_pages(request, |page| (page.schedules, page.next_page_token)).await
+    }
+
+    /// Returns the first `limit` (up to 1000) schedules whose messages meet the conditions that `filter` has on headers
+    /// and the message ID, among those that the user may browse. More match if `next_page_token` is not empty.
+    ///
+    /// With a `queue`, schedules that publish directly to another queue are omitted.
+    pub async fn search_schedules(
+        &self,
+        queue: Option<&str>,
+        filter: Filter,
+        limit: u32,
+    ) -> Result<v1::ListSchedulesResponse, Error> {
+        let v1::Filter { headers, message_id, message_id_prefix, .. } = filter.into_proto();
+        let queue = queue.unwrap_or_default().to_owned();
+        let request = v1::ListSchedulesRequest {
+            headers,
+            message_id,
+            message_id_prefix,
+            queue,
+            page_size: limit,
+            ..Default::default()
+        };
+        self.read(request).await
     }
 
     /// Previews a schedule without creating it. Returns up to `next_max` (1 to 1000) upcoming due times.

@@ -98,7 +98,7 @@ async fn list_messages(
     Ok(Json(MessagePage { messages: convert_all(page.messages), next_page_token }))
 }
 
-fn parse_headers(conditions: &[String]) -> Result<BTreeMap<String, String>> {
+pub(super) fn parse_headers(conditions: &[String]) -> Result<BTreeMap<String, String>> {
     let mut headers = BTreeMap::new();
     for text in conditions {
         let Some((name, value)) = text.split_once('=') else {

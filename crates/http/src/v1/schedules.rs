@@ -7,6 +7,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::browse::parse_headers;
 use super::common::{Declared, Paging, convert_all};
 use super::schedule_definition::ScheduleDefinition;
 use crate::caller::Caller;
@@ -113,6 +114,12 @@ impl From<v1::DueTime> for DueTime {
 struct ScheduleSearch {
     /// Text that the names must start with.
     prefix: String,
+    /// A header that the schedules' messages must have, as `NAME=VALUE`. Can be repeated.
+    header: Vec<String>,
+    /// Text that the ID of the schedules' messages must start with.
+    id_prefix: String,
+    /// A queue. Schedules that publish directly to another queue are omitted.
+    queue: String,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -123,17 +130,27 @@ struct SchedulePage {
 
 /// List schedules
 ///
-/// Returns the schedules on which the user has a permission, ordered by name.
+/// Returns the schedules on which the user has a permission, ordered by name. With `header` or `id_prefix`, that must be
+/// the permission to browse.
 #[utoipa::path(
     get, path = "/schedules", tag = "Schedules", params(ScheduleSearch, Paging),
     responses((status = 200, body = SchedulePage))
 )]
 async fn list_schedules(
     caller: Caller,
-    Query(ScheduleSearch { prefix }): Query<ScheduleSearch>,
+    Query(ScheduleSearch { prefix, header, id_prefix, queue }): Query<ScheduleSearch>,
     Query(Paging { page_size, page_token }): Query<Paging>,
 ) -> Result<Json<SchedulePage>> {
-    let page = caller.read(v1::ListSchedulesRequest { prefix, page_size, page_token }).await?;
+    let request = v1::ListSchedulesRequest {
+        prefix,
+        page_size,
+        page_token,
+        headers: parse_headers(&header)?,
+        message_id_prefix: id_prefix,
+        message_id: String::new(),
+        queue,
+    };
+    let page = caller.read(request).await?;
     Ok(Json(SchedulePage { schedules: convert_all(page.schedules), next_page_token: present(page.next_page_token) }))
 }
 

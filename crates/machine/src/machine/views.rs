@@ -156,7 +156,7 @@ pub struct ScheduleView {
 }
 
 impl ScheduleView {
-    fn new(schedule: &Schedule, clock: &Clock) -> ScheduleView {
+    pub(super) fn new(schedule: &Schedule, clock: &Clock) -> ScheduleView {
         let row = schedule.row();
         ScheduleView {
             name: row.name.clone(),
@@ -316,19 +316,8 @@ impl Machine {
     /// Returns up to `limit` schedules whose names start with `prefix` and sort after `after`. The results omit the
     /// firing history and upcoming due times.
     pub fn schedules(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<ScheduleView> {
-        self.schedules_where(prefix, after, limit, |_| true)
-    }
-
-    /// Like [`Self::schedules`], but returns only the schedules whose names pass `filter`.
-    pub fn schedules_where(
-        &self,
-        prefix: &str,
-        after: Option<&str>,
-        limit: usize,
-        filter: impl Fn(&str) -> bool,
-    ) -> Vec<ScheduleView> {
         let State { schedules, clock, .. } = &self.state;
-        ids_by_prefix(schedules.names(), prefix, after, filter)
+        ids_by_prefix(schedules.names(), prefix, after, |_| true)
             .take(limit)
             .map(|id| ScheduleView::new(&schedules[id], clock))
             .collect()

@@ -44,7 +44,7 @@ pub use namespaces::{create_namespace, namespace_name, update_namespace};
 pub use policies::{set_default_queue_type, set_policy};
 pub use publish::{expiry, producer, publish, transact};
 pub use scaling::{Scaling, scaled_namespace, scaling};
-pub use schedules::{cron_warnings, declare_schedule, next_max, preview};
+pub use schedules::{cron_warnings, declare_schedule, next_max, preview, schedule_search};
 pub use settings::{declare_queue, queue_settings, update_queue};
 pub use settle::{ack, extend, nack};
 pub use time::{advance_clock, cluster_time, set_cluster_time};

@@ -151,6 +151,41 @@ async fn purge_deletes_only_the_removed_users_objects() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_and_a_recall_name_the_matching_schedules_that_the_user_may_browse() {
+    let (cluster, _secret) = start().await;
+    let (admin, shop) = admin_and_shop(&cluster).await;
+    admin.declare_queue("q", QueueSettings::default()).await.unwrap();
+    for (name, queue, customer) in
+        [("invoice", "q", "42"), ("remote", "r", "42"), ("resting", "q", "42"), ("stranger", "q", "7")]
+    {
+        let message = PublishMessage::new(queue, "tick").header("customer", customer);
+        admin.declare_schedule(name, ScheduleDefinition::every(DEADLINE).message(message)).await.unwrap();
+    }
+    admin.pause_schedule("resting").await.unwrap();
+    let named = async |line: &str| {
+        let mut command = tokio::process::Command::new(binary().unwrap());
+        command.args(line.split(' ')).args(["--user", "admin"]);
+        command.env("DWELL_SERVER", cluster.client_addresses().join(",")).env("DWELL_PASSWORD", PASSWORD);
+        let output = command.output().await.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        ["invoice", "remote", "resting", "stranger"].into_iter().filter(|name| text.contains(name)).collect::<Vec<_>>()
+    };
+    assert_eq!(named("search --header customer=42").await, ["invoice", "remote", "resting"]);
+    assert_eq!(named("search q --header customer=42 --json").await, ["invoice", "resting"]);
+    assert_eq!(named("search --header customer=42 --limit 1").await, ["invoice"]);
+    assert_eq!(named("search --header dwell-schedule=stranger").await, ["stranger"]);
+    assert!(named("search --id-prefix order").await.is_empty());
+    assert_eq!(named("recall --all-queues --header customer=42").await, ["invoice", "remote"]);
+
+    let permission = Permission { view: ".*".into(), browse: "remote".into(), ..Permission::default() };
+    admin.set_permission("shop", permission).await.unwrap();
+    let filter = dwell_client::Filter::new().header("customer", "42");
+    let found = shop.search_schedules(None, filter, 10).await.unwrap().schedules;
+    assert_eq!(found.iter().map(|schedule| schedule.name.as_str()).collect::<Vec<_>>(), ["remote"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_schedule_fires_only_while_its_original_owner_may_write() {
     let (cluster, _secret) = start().await;
     let (admin, shop) = admin_and_shop(&cluster).await;

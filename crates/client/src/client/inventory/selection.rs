@@ -134,7 +134,7 @@ impl Filter {
         self
     }
 
-    pub(super) fn into_proto(self) -> v1::Filter {
+    pub(crate) fn into_proto(self) -> v1::Filter {
         self.0
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, ControlSchedule, DeleteSchedule, Growth, Inspector, Pattern, Refusal, Reply, ScheduleControl,
+    Command, ControlSchedule, DeleteSchedule, Filter, Growth, Inspector, Pattern, Refusal, Reply, ScheduleControl,
     ScheduleDefinition, ScheduleView, TimeZoneDatabase, describe_schedule,
 };
 use dwell_proto::v1;
@@ -189,7 +189,10 @@ impl SchedulesHandler {
         request: v1::ListSchedulesRequest,
     ) -> Result<v1::ListSchedulesResponse, RequestError> {
         let page_size = validate::page_size(request.page_size)?;
-        let (after, caller) = (after(request.page_token), call.caller.clone());
+        let (after, caller) = (after(request.page_token.clone()), call.caller.clone());
+        let search = validate::schedule_search(request)?;
+        // A match reveals the content of a schedule's message.
+        let reveals_content = search.filter != Filter::default();
         let schedules = self
             .executor
             .read_permit(call.consistency())
@@ -197,8 +200,10 @@ impl SchedulesHandler {
             .read(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let schedules = caller.with_permissions(|meets| {
-                    let is_listed = |name: &str| meets(&Requirement::List(name));
-                    machine.schedules_where(&request.prefix, after.as_deref(), page_size + 1, is_listed)
+                    let is_listed = |name: &str| {
+                        meets(&if reveals_content { Requirement::Browse(name) } else { Requirement::List(name) })
+                    };
+                    machine.search_schedules(&search, after.as_deref(), page_size + 1, is_listed)
                 });
                 inspected(schedules, |schedule| inspector.schedule(schedule))
             })

@@ -10,7 +10,7 @@ use dwell_proto::v1::schedule_definition::Recurrence;
 
 use super::enums::known;
 use super::publish::publish_message;
-use super::{Checked, Limits, count, invalid, name, optional_time, text, time, under, within};
+use super::{Checked, Limits, count, headers, invalid, name, optional_time, text, time, under, within};
 use crate::broker::error::Invalid;
 
 /// The default time zone for cron expressions and calendar intervals.
@@ -50,6 +50,21 @@ pub fn declare_schedule(
         if_revision: request.if_revision,
         ..Default::default()
     })
+}
+
+/// Validates the conditions of a request to list schedules.
+pub fn schedule_search(request: v1::ListSchedulesRequest) -> Checked<machine::ScheduleSearch> {
+    headers("headers", &request.headers)?;
+    text("message_id_prefix", &request.message_id_prefix)?;
+    text("message_id", &request.message_id)?;
+    text("queue", &request.queue)?;
+    let filter = machine::Filter {
+        headers: request.headers,
+        message_id_prefix: request.message_id_prefix,
+        message_id: request.message_id,
+        ..machine::Filter::default()
+    };
+    Ok(machine::ScheduleSearch { prefix: request.prefix, queue: request.queue, filter })
 }
 
 /// Checks that a schedule can publish this message repeatedly. The message must not have absolute times or routing
