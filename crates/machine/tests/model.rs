@@ -70,6 +70,11 @@ proptest! {
     fn the_machine_matches_the_model_for_jobs(steps in workload::jobs(Limits::Modeled)) {
         compare(&steps)?;
     }
+
+    #[test]
+    fn the_machine_matches_the_model_for_failed_jobs(steps in workload::failures()) {
+        compare(&steps)?;
+    }
 }
 
 proptest! {

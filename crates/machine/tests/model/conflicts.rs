@@ -147,7 +147,11 @@ impl Reference {
             return false;
         }
         let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
-        let stored = waiting.into_iter().filter(|it| self.can_still_run(*it)).chain(leased).filter_map(|sequence| {
+        let has_replaced = |it: &Message| {
+            replaces_in(&it.record, queue) && (it.delivery_count + it.requeued > 0 || it.exposure == Exposure::MayBeRunning)
+        };
+        let waiting = waiting.into_iter().filter(|it| self.can_still_run(*it) || has_replaced(&self.messages[it]));
+        let stored = waiting.chain(leased).filter_map(|sequence| {
             let other = &self.messages[&sequence].record;
             (action_in(record, queue).is_some() || replaces_in(other, queue)).then(|| version(other, sequence))
         });

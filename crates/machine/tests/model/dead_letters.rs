@@ -27,6 +27,12 @@ impl Reference {
         self.die(sequence, DeathReason::Expired);
     }
 
+    /// Expires a message that has not waited for its expiry, so that its queue has not acted as a delay queue.
+    pub fn expire_on_arrival(&mut self, sequence: u64) {
+        self.message(sequence).expires_at_ms = 0;
+        self.expire(sequence);
+    }
+
     /// Removes a message and defers its dead-lettering until the end of the command.
     pub fn die(&mut self, sequence: u64, reason: DeathReason) {
         self.process_death(sequence, ending(reason), Some(reason));
@@ -104,7 +110,7 @@ impl Reference {
         }
     }
 
-    /// Returns whether a message has waited for its expiry in a queue without workers, and goes on to one that has some.
+    /// Returns whether a message has waited for its expiry in a queue without workers, and goes to one with workers.
     fn was_only_delayed(&self, dead: &Dead, targets: &BTreeSet<u64>) -> bool {
         let has_workers = |id: u64| {
             self.active_consumer_count(id) > 0 || self.queues.iter().any(|it| it.id == id && it.totals.acknowledged > 0)

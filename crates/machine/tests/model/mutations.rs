@@ -285,9 +285,7 @@ impl Reference {
         let event = HistoryEvent { due_at_ms: message.due_at_ms, ..HistoryEventKind::Rescheduled.into() };
         self.record_event(sequence, event);
         if self.is_expired(sequence) {
-            // The message has not waited for this expiry, so its queue does not count as a delay queue.
-            self.message(sequence).expires_at_ms = 0;
-            self.expire(sequence);
+            self.expire_on_arrival(sequence);
         } else if self.messages[&sequence].due_at_ms <= now_ms {
             match self.messages[&sequence].routes_due {
                 true => self.leave_holding_queue(sequence),

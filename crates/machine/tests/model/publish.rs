@@ -339,7 +339,7 @@ impl Reference {
         self.messages.insert(sequence, message);
         self.record_event(sequence, HistoryEvent { due_at_ms, ..HistoryEventKind::Published.into() });
         if self.is_expired(sequence) {
-            self.expire(sequence);
+            self.expire_on_arrival(sequence);
         } else if due_at_ms <= self.now_ms && self.is_holding(queue) {
             self.leave_holding_queue(sequence);
         } else if due_at_ms <= self.now_ms && !self.follows_release(sequence) {

@@ -532,8 +532,8 @@ impl Reference {
         (self.limited(queue).filter(counts).count() as u64, self.limited(queue).map(Message::stored_bytes).sum())
     }
 
-    /// Returns the messages that a queue's limits apply to. Failed messages never count, and a queue that evicts ignores
-    /// its retained dead letters.
+    /// Returns the messages that a queue's limits apply to. Failed messages never count, and a queue that evicts
+    /// ignores its retained dead letters.
     fn limited(&self, queue: u64) -> impl Iterator<Item = &Message> {
         let rejects = self.queue(queue).settings.overflow() == Overflow::Reject;
         let counts = move |message: &Message| !message.is_parked() || rejects && message.is_retained();

@@ -169,10 +169,10 @@ impl Pair {
         let Some(forecast) = forecast else { return Err(TestCaseError::fail("no forecast")) };
         prop_assert_eq!(forecast.counts, self.reference.counts(queue.id), "counts in the forecast of {}", queue.name);
         let due = forecast.due.iter().map(|due| (due.horizon_ms, due.messages, due.exact || due.horizon_ms >= 1000));
-        let scheduled = |message: &&Message| message.queue == queue.id && message.place == Place::Scheduled;
+        let scheduled =
+            |message: &&Message| message.place == Place::Scheduled && self.reference.shows(queue.id, message);
         let before = |due_ms: u64| {
-            let held = self.reference.held_for(queue.id).map(|(_, message)| message);
-            let scheduled = self.reference.messages.values().filter(scheduled).chain(held);
+            let scheduled = self.reference.messages.values().filter(scheduled);
             scheduled.filter(|message| message.due_at_ms <= due_ms).count() as u64
         };
         let expected = HORIZONS_MS.iter().map(|&horizon_ms| (horizon_ms, before(now_ms + horizon_ms), true));
@@ -245,8 +245,15 @@ impl Pair {
                 None => break,
             }
         }
-        let mut expected = self.reference.listed(queue.id, filter);
-        expected.retain(|sequence| state == state_of(&self.reference.messages[sequence]));
+        let in_state = Filter {
+            scheduled: state == MessageState::Scheduled,
+            ready: state == MessageState::Ready,
+            leased: state == MessageState::Leased,
+            retained: state == MessageState::Retained,
+            failed: state == MessageState::Failed,
+            ..filter.clone()
+        };
+        let expected = self.reference.listed(queue.id, &in_state);
         prop_assert_eq!(sequences, expected, "{:?} messages of {}", state, queue.name);
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! seen. A test case therefore stays valid when operations are removed, so proptest can shrink failing cases.
 
 mod client;
+mod failures;
 mod flood;
 mod jobs;
 mod message;
@@ -16,6 +17,7 @@ use dwell_machine::{
 use proptest::prelude::*;
 
 pub use client::Client;
+pub use failures::failures;
 pub use flood::floods;
 pub use jobs::{Limits, jobs};
 pub use strategies::discarding_defaults;

@@ -33,7 +33,7 @@ fn rate_limits() -> impl Strategy<Value = Option<RateLimit>> {
     prop::option::weighted(0.4, limit.prop_map(|(count, interval_ms, burst)| RateLimit { count, interval_ms, burst }))
 }
 
-fn settings(limits: Limits) -> BoxedStrategy<QueueSettings> {
+pub fn settings(limits: Limits) -> BoxedStrategy<QueueSettings> {
     let modeled =
         (strategies::settings(), times(5), prop::bool::weighted(0.8)).prop_map(|(mut settings, slots, is_roomy)| {
             if is_roomy {
@@ -69,7 +69,7 @@ fn conflict_options() -> impl Strategy<Value = OnConflict> {
     ])
 }
 
-fn batches() -> impl Strategy<Value = Vec<NewMessage>> {
+pub fn batches() -> impl Strategy<Value = Vec<NewMessage>> {
     let destination =
         prop_oneof![6 => Just(("", QUEUES[0])), 2 => Just((EXCHANGES[0], "a")), 1 => Just((EXCHANGES[0], "b"))];
     let on_conflict = prop::option::weighted(0.8, conflict_options());

@@ -18,7 +18,7 @@ fn rejections() -> impl Strategy<Value = (bool, &'static str)> {
     (prop::bool::weighted(0.3), prop::sample::select(vec!["", "", "no order in it"]))
 }
 
-fn rights() -> impl Strategy<Value = Rights> {
+pub fn rights() -> impl Strategy<Value = Rights> {
     (any::<bool>(), prop::bool::weighted(0.85)).prop_map(|(revoke, may_recall_held)| Rights { revoke, may_recall_held })
 }
 
