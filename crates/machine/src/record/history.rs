@@ -43,7 +43,7 @@ pub struct HistoryEvent {
     /// The name of the worker that reported the failure. May be empty.
     #[prost(string, tag = "14")]
     pub worker: String,
-    /// The user who recalled, replaced, rescheduled, expired or redrove the message. May be empty.
+    /// The user who recalled, replaced, rescheduled, expired, retried or moved the message. May be empty.
     #[prost(string, tag = "15")]
     pub user: String,
     /// The message ID. To save space, only the publish has it, and the ending of a message that may have outlived that
@@ -126,7 +126,7 @@ pub enum HistoryEventKind {
     Exhausted = 14,
     /// The message was removed from a full queue.
     Evicted = 15,
-    /// The message was moved to another queue by a redrive.
+    /// The message was moved to another queue.
     Moved = 16,
     /// The message became due in a delayed exchange and was routed.
     Routed = 17,

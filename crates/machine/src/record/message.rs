@@ -279,6 +279,11 @@ impl Ticket {
         self.was_delivered() || self.received_earlier || self.lease_lost
     }
 
+    /// Returns whether the message has been leased before, or a handler may still be running one that it replaced.
+    pub fn has_run(&self) -> bool {
+        self.was_delivered() || self.lease_lost
+    }
+
     /// Returns whether the message has expired at `now_ms`.
     #[inline]
     pub fn is_expired(&self, now_ms: u64) -> bool {

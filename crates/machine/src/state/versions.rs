@@ -100,7 +100,9 @@ impl Arrival<'_> {
         for sequence in id_index::scan(store, queue, hash, version, CONFLICTS_MAX)? {
             let Some(other) = message_records::find(store, queue.id, sequence)? else { continue };
             *bytes_read += LOOKUP_BYTES.max(other.size() as u64);
-            if self.yields_to(sequence, &other, patterns) && self.can_run_instead(store, sequence, &other)? {
+            if self.yields_to(sequence, &other, patterns)
+                && (self.can_run_instead(store, sequence, &other)? || self.has_replaced(store, sequence, &other)?)
+            {
                 return Ok(Some(other.publisher.clone()));
             }
         }
@@ -167,6 +169,12 @@ impl Arrival<'_> {
         // A dead-letter queue keeps every failure.
         let is_new_letter = !row.deaths.is_empty() && row.deaths.iter().all(|death| death.queue != queue.name);
         !row.content.message_id.is_empty() && (!is_new_letter || self.has_action())
+    }
+
+    /// Returns whether a waiting replacement has run. An older body must not follow it, even if it is about to expire.
+    fn has_replaced(&self, store: &impl StoreRead, sequence: u64, other: &MessageRecord) -> StoreResult<bool> {
+        Ok(other.replaces_in(self.queue.id)
+            && messages::locate_unleased(store, self.queue, sequence, other)?.is_some_and(|it| it.ticket.has_run()))
     }
 
     fn can_run_instead(&self, store: &impl StoreRead, sequence: u64, other: &MessageRecord) -> StoreResult<bool> {

@@ -213,7 +213,7 @@ fn a_rescheduled_message_stays_subject_to_its_exchange() {
     let mut node = rescheduled(named("m"));
     assert_eq!(node.bulk(Command::MutateMatching(all_of(HOLDING, RECALL))).mutated, 1);
     node.run_until(1000);
-    assert_eq!(node.times(), []);
+    assert!(node.times().is_empty());
 }
 
 #[test]

@@ -259,3 +259,13 @@ fn a_bulk_retry_leaves_a_job_that_its_own_conflict_action_would_discard() {
         assert_eq!((node.view().counts.ready, node.rows(Table::Messages)), (1, 2));
     }
 }
+
+#[test]
+fn an_older_body_does_not_follow_a_replacement_that_has_run_and_is_about_to_expire() {
+    let mut node = with_retry_queue(1000);
+    publish_and_reject(&mut node, replacing("old", 0));
+    node.publish([PublishMessage { expires_at_ms: 2000, ..replacing("new", 0) }]);
+    node.snooze(1, 3000);
+    node.run_until(1500);
+    assert_eq!(node.bodies(), ["old", "new"]);
+}

@@ -104,3 +104,28 @@ fn a_schedule_that_skips_overlaps_needs_one_worker() {
     node.receive(1);
     assert_eq!(workload(&node), [0, 1, 0]);
 }
+
+#[test]
+fn a_job_that_is_replaced_together_with_the_retry_before_it_needs_no_worker() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    let grouped = PublishMessage { on_conflict: None, group: "g".into(), ..replacing("old", 0) };
+    node.publish([grouped.clone(), grouped]);
+    node.receive(1);
+    node.fail(0, 60_000);
+    node.publish([later(replacing("new", 0), 1000)]);
+    assert_eq!(workload(&node), [1, 0, 0]);
+}
+
+#[test]
+fn a_replacement_waits_for_a_job_that_an_earlier_replacement_has_unblocked() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.publish([member("a1"), member("a2")]);
+    node.receive(1);
+    node.fail(0, 60_000);
+    for (id, delay_ms) in [("a1", 1000), ("a2", 2000)] {
+        let mut message = later(replacing("new", 0), delay_ms);
+        message.content.message_id = id.into();
+        node.publish([message]);
+    }
+    assert_eq!(workload(&node), [2, 0, 1]);
+}

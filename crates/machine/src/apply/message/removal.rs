@@ -46,7 +46,7 @@ impl Removal {
             Removal::Routed => false,
             // If the message never had a chance to run, an older one is better than none.
             Removal::Evicted | Removal::Replaced | Removal::Died(DeathReason::Expired | DeathReason::Overflow) => {
-                ticket.was_delivered() || ticket.lease_lost
+                ticket.has_run()
             }
             _ => !ticket.routes_due,
         }

@@ -90,20 +90,21 @@ impl<'a> Outlook<'a> {
     /// Returns whether a successor would take the place of a leased message that is requeued. An import has that effect.
     fn has_successor(&mut self, store: &impl StoreRead, sequence: u64, bytes_read: &mut u64) -> StoreResult<bool> {
         let successor = self.queue.leases.get(sequence).map_or(0, |lease| lease.successor);
-        let successor = if successor == 0 { None } else { self.read_viable(store, successor, bytes_read)? };
-        Ok(successor.is_some_and(|it| {
+        let successor = if successor == 0 { None } else { self.read(store, successor, bytes_read)? };
+        Ok(successor.filter(|it| self.is_viable(it)).is_some_and(|it| {
             !it.found.state.is_parked() && self.patterns.allows(it.row.recall_pattern.as_deref(), &self.queue.name)
         }))
     }
 
-    /// Reads a message of the queue, unless it expires before it can be delivered.
-    fn read_viable(&self, store: &impl StoreRead, sequence: u64, bytes_read: &mut u64) -> StoreResult<Option<Version>> {
+    fn read(&self, store: &impl StoreRead, sequence: u64, bytes_read: &mut u64) -> StoreResult<Option<Version>> {
         let Some(found) = messages::locate(store, self.queue, sequence)? else { return Ok(None) };
         *bytes_read += LOOKUP_BYTES.max(found.ticket.read_bytes());
-        if found.state != MessageState::Leased && self.expires_first(&found) {
-            return Ok(None);
-        }
         Ok(message_records::read(store, self.queue.id, sequence, &found.ticket)?.map(|row| Version { found, row }))
+    }
+
+    /// Returns whether a message of the queue is running, or can be delivered before it expires.
+    fn is_viable(&self, version: &Version) -> bool {
+        version.found.state == MessageState::Leased || !self.expires_first(&version.found)
     }
 
     fn expires_first(&self, found: &Located) -> bool {
@@ -121,9 +122,17 @@ impl<'a> Outlook<'a> {
         let page = self.state.contents(self.queue.id).with_id(store, &row.content.message_id, 0)?;
         *bytes_read += page.bytes_read;
         let mut present = Vec::new();
+        let mut expiring = Vec::new();
         for sequence in page.sequences.iter().filter(|it| !page.entries.is_empty() && !page.entries.contains_key(it)) {
-            let version = self.read_viable(store, *sequence, bytes_read)?;
-            present.extend(version.filter(|it| it.row.content.message_id == row.content.message_id));
+            let version = self.read(store, *sequence, bytes_read)?.filter(|it| !it.found.state.is_parked());
+            let Some(version) = version.filter(|it| it.row.content.message_id == row.content.message_id) else {
+                continue;
+            };
+            if self.is_viable(&version) {
+                present.push(version);
+            } else if version.found.ticket.has_run() && version.row.replaces_in(self.queue.id) {
+                expiring.push(version);
+            }
         }
         let mut arriving = Vec::new();
         for entry in page.entries.into_values() {
@@ -141,7 +150,12 @@ impl<'a> Outlook<'a> {
         }
         arriving.sort_by_key(|it| it.found.position);
         for new in arriving {
-            self.arrive(store, &mut present, new)?;
+            // A replacement that has run supersedes older versions even if it is about to expire.
+            let arrival = self.arrival(&new.row, new.number());
+            let supersedes = |it: &Version| arrival.yields_to(it.found.position.sequence, &it.row, &mut self.patterns);
+            if !expiring.iter().any(supersedes) {
+                self.arrive(store, &mut present, new)?;
+            }
         }
         Ok(present.iter().find(is_asked).map(Version::due_ms))
     }
@@ -165,9 +179,11 @@ impl<'a> Outlook<'a> {
         match (action_of(&new), present.iter_mut().rfind(|it| is_older(it))) {
             (None, _) => {
                 let gives_way = |it: &mut Version| {
-                    arrival.is_kept_by(it.found.position.sequence, &it.row)
+                    let sequence = it.found.position.sequence;
+                    arrival.is_kept_by(sequence, &it.row)
                         && it.waits_beyond(at_ms)
                         && !it.found.ticket.was_received()
+                        && !self.queue.leases.is_successor(sequence)
                 };
                 for newer in present.extract_if(.., gives_way) {
                     if action_of(&newer) == Some(ConflictAction::ReplaceDueTime) {

@@ -72,6 +72,11 @@ impl<'a, S: StoreRead> Tally<'a, S> {
         })
     }
 
+    /// Returns whether a group has been counted, and none of its jobs is blocked.
+    pub fn has_started_all(&self, id: u64) -> bool {
+        self.groups.get(&id).is_some_and(|group| group.jobs.all <= group.jobs.deliverable)
+    }
+
     fn update(&mut self, id: u64, change: impl FnOnce(&mut Group)) -> StoreResult<u64> {
         if id == 0 {
             return Ok(0);

@@ -191,15 +191,26 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         let (queue, now_ms, row) = (self.tally.queue, job.release.at_ms, Arc::clone(&self.rows[&job.sequence]));
         self.jobs.remove(&job.sequence);
         let rivals = self.rivals.get(&job.ticket.message_id).into_iter().flatten();
+        let mut rivals: Vec<Job> = rivals.filter_map(|sequence| self.jobs.get(sequence).copied()).collect();
+        // A job that was blocked has started if the removal of a retry has freed its whole group.
+        for it in rivals.iter_mut().filter(|it| it.stage == Stage::Blocked && !it.is_successor) {
+            if self.tally.has_started_all(it.ticket.group) {
+                it.stage = Stage::Running;
+            }
+        }
         let exists = |it: &Job| it.stage == Stage::Running || !it.ticket.is_expired(now_ms);
-        let rivals: Vec<Job> = rivals.filter_map(|sequence| self.jobs.get(sequence).copied()).filter(exists).collect();
+        let counts = |it: &&Job| {
+            let has_replaced = it.ticket.has_run() && self.rows.get(&it.sequence).is_some_and(|it| it.replaces_in(queue.id));
+            exists(it) && it.is_viable() || has_replaced
+        };
         let arrival = Arrival { queue, row: &row, version: row.version_or(job.sequence), now_ms };
         let is_newer = |it: &Job| {
             self.rows.get(&it.sequence).is_some_and(|other| arrival.yields_to(it.sequence, other, &mut self.patterns))
         };
-        if is_superseded || rivals.iter().filter(|it| it.is_viable()).any(is_newer) {
+        if is_superseded || rivals.iter().filter(counts).any(is_newer) {
             return Ok(());
         }
+        rivals.retain(exists);
         if let Some(options) = row.on_conflict_in(queue.id) {
             let (running, waiting): (Vec<Job>, Vec<Job>) = rivals.iter().partition(|it| it.stage == Stage::Running);
             if let Some(old) = waiting.last() {
@@ -208,7 +219,9 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             if waiting.last().is_some_and(Job::is_viable) && !row.replaces_in(queue.id) {
                 return Ok(());
             }
-            waiting.iter().try_for_each(|old| self.remove(old))?;
+            // Removing a retry frees its group, which must not start a blocked job that is replaced too.
+            let (blocked, scheduled): (Vec<Job>, Vec<Job>) = waiting.iter().partition(|it| it.stage == Stage::Blocked);
+            blocked.iter().chain(&scheduled).try_for_each(|old| self.remove(old))?;
             job.is_successor = !running.is_empty();
         } else if row.deaths.is_empty() && !row.zero_ttl {
             for newer in rivals.iter().filter(|it| it.stage != Stage::Running && !it.is_successor) {
