@@ -24,6 +24,7 @@ mod recall;
 mod scaling;
 
 mod falsified;
+mod namespace;
 
 use proptest::prelude::*;
 

@@ -13,6 +13,8 @@ pub struct Broker {
     pub now_ms: u64,
     pub trace: Trace,
     log: Vec<(u64, Command)>,
+    /// The number of sequence numbers that bulk reschedules may have used up without creating a message.
+    gaps_max: u64,
 }
 
 fn queues() -> [(Place, String); 3] {
@@ -27,7 +29,7 @@ impl Broker {
     pub fn new(settings: &QueueSettings) -> Broker {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
-        let mut broker = Broker { machine, store, now_ms: 1000, trace: Trace::default(), log: Vec::new() };
+        let mut broker = Broker { machine, store, now_ms: 1000, trace: Trace::default(), log: Vec::new(), gaps_max: 0 };
         let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(QUEUE.into()) });
         let wait = QueueSettings { message_ttl_ms: 1500, dead_letter, history: settings.history, ..Default::default() };
         for (queue, settings) in [(QUEUE.into(), settings.clone()), (WAIT.into(), wait)] {
@@ -55,8 +57,14 @@ impl Broker {
     pub fn record(&mut self, command: Command) -> Vec<Effect> {
         let Applied { mut replies, effects, .. } = self.apply(command.clone());
         let mut last_sequence = self.trace.steps.last().map_or(0, |it| it.last_sequence);
-        while !self.history(last_sequence + 1).is_empty() {
-            last_sequence += 1;
+        if let (Command::MutateMatching(it), Reply::MutatedMatching { counts, .. }) = (&command, &replies[0])
+            && matches!(it.mutation, Some(Mutation::Reschedule(_)))
+        {
+            self.gaps_max += counts.mutated + counts.skipped.superseded;
+        }
+        while let Some(gaps) = (0..=self.gaps_max).find(|gaps| !self.history(last_sequence + gaps + 1).is_empty()) {
+            last_sequence += gaps + 1;
+            self.gaps_max -= gaps;
         }
         self.trace.steps.push(Step {
             index: self.trace.steps.len(),

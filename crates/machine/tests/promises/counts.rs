@@ -3,7 +3,7 @@
 use dwell_machine::*;
 use dwell_test_support::machine::STATES;
 
-use super::trace::{Checked, Step, Trace, ensure};
+use super::trace::{Checked, Place, Step, Trace, ensure};
 
 pub fn check(trace: &Trace) -> Checked {
     for (before, step) in trace.transitions() {
@@ -13,24 +13,29 @@ pub fn check(trace: &Trace) -> Checked {
         let (old, new) = (before.view.totals, step.view.totals);
         ensure!(step, new.delivered - old.delivered == step.starts.len() as u64, "deliveries are miscounted");
         ensure!(step, new.acknowledged - old.acknowledged == u64::from(step.acked().is_some()), "acks are miscounted");
-        check_reply(trace, before, step)?;
+        check_reply(before, step)?;
     }
     Ok(())
 }
 
-fn check_reply(trace: &Trace, before: &Step, step: &Step) -> Checked {
+fn check_reply(before: &Step, step: &Step) -> Checked {
     let claimed = match &step.reply {
-        Reply::MutatedMatching { mutated, .. } => *mutated as usize,
+        Reply::MutatedMatching { counts, .. } => counts.mutated as usize,
         Reply::Mutated { outcomes, .. } => {
             // A reply repeats the outcomes of messages that have already left.
-            let present = outcomes.iter().filter(|it| before.find(it.0).is_some() || it.0 > before.last_sequence);
-            present.filter(|it| matches!(it.1, MutationOutcome::Done | MutationOutcome::Revoked)).count()
+            let present = outcomes.iter().filter(|it| before.find(it.0).is_some());
+            let is_change = |outcome| match outcome {
+                MutationOutcome::Done | MutationOutcome::Revoked | MutationOutcome::RetryCancelled => true,
+                MutationOutcome::Failed => step.recalled_id().is_some(),
+                _ => false,
+            };
+            present.filter(|it| is_change(it.1)).count()
         }
         _ => return Ok(()),
     };
-    if let Command::RedriveMatching(_) = step.command {
+    if let Command::MoveMatching(_) = step.command {
         let arrived = (step.view.totals.published - before.view.totals.published) as usize;
-        ensure!(step, claimed == arrived, "the reply counts {claimed} redriven messages, but {arrived} arrived");
+        ensure!(step, claimed == arrived, "the reply counts {claimed} moved messages, but {arrived} arrived");
         return Ok(());
     }
     let (mut certain, mut possible) = (0, 0);
@@ -38,7 +43,11 @@ fn check_reply(trace: &Trace, before: &Step, step: &Step) -> Checked {
         let new = step.messages.iter().find(|it| it.job == old.job);
         let (is_certain, is_possible) = match mutation {
             Mutation::Recall(_) => (new.is_none(), new.is_none()),
-            Mutation::ExpireNow(_) => (new != Some(old), new != Some(old) || old.state.is_parked()),
+            Mutation::ExpireNow(_) => (new != Some(old), new != Some(old)),
+            Mutation::Retry(_) => {
+                let is_back = new.is_some_and(|it| it.place == Place::Queue && !it.state.is_parked());
+                (is_back, new != Some(old))
+            }
             Mutation::Reschedule(to) => {
                 let is_moved = new.is_some_and(|it| {
                     it.sequence == old.sequence
@@ -46,9 +55,7 @@ fn check_reply(trace: &Trace, before: &Step, step: &Step) -> Checked {
                         && it.due_ms != old.due_ms
                         && it.due_ms == step.now_ms + to.delay_ms
                 });
-                let was_revived =
-                    trace.events_at(old.sequence, step.now_ms).any(|it| it.kind() == HistoryEventKind::Rescheduled);
-                (is_moved && old.id.is_empty(), new.is_some() || !old.state.is_parked() || was_revived)
+                (is_moved && old.id.is_empty(), true)
             }
         };
         (certain, possible) = (certain + usize::from(is_certain), possible + usize::from(is_possible));

@@ -15,6 +15,8 @@ pub fn check(trace: &Trace) -> Checked {
         eligibility.observe(before, step);
         let competes = |message: &&Message| {
             step.messages.contains(message)
+                // A reschedule puts a message at the back, even if its due time stays the same.
+                && step.mutation_of(message).is_none()
                 && !step.starts.iter().any(|it| it.group == message.group)
                 && [before, step].into_iter().all(|at| {
                     // The group competes with whichever of its messages is next.

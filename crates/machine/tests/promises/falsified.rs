@@ -77,8 +77,8 @@ fn a_broker_that_misreports_is_detected() {
     let command = Command::MutateMatching(MutateMatching { queue, mutation, revoke: true, ..Default::default() });
     let trace = run(QueueSettings::default(), &[Job::default()], &[Op::Send(Box::new(command))]);
     let understate = |step: &mut Step| {
-        if let Reply::MutatedMatching { mutated, revoked, .. } = &mut step.reply {
-            (*mutated, *revoked) = (0, 0);
+        if let Reply::MutatedMatching { counts, .. } = &mut step.reply {
+            **counts = BulkCounts::default();
         }
     };
     assert_detects(recall::check, trace.clone(), each_step(understate));

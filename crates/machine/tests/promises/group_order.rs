@@ -1,8 +1,9 @@
-//! Within a priority, a group keeps its order: by due time, and then by arrival. A new body and a retry keep their place.
+//! Within a priority, a group keeps its order: by due time, and then by arrival. A new body and a retry keep their
+//! place, and the members that one bulk operation reschedules keep their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dwell_machine::{HistoryEvent, HistoryEventKind, MessageState};
+use dwell_machine::{Command, HistoryEvent, HistoryEventKind, MessageState, MutateMatching, Mutation};
 
 use super::eligibility::Eligibility;
 use super::trace::{Checked, Message, Trace, ensure};
@@ -11,6 +12,8 @@ pub fn check(trace: &Trace) -> Checked {
     let (mut eligibility, mut arrivals) = (Eligibility::default(), BTreeMap::new());
     // The messages that have started in an ordered group, and that nobody has rescheduled since.
     let mut unfinished = BTreeSet::new();
+    // A group no longer has to wait for these messages, so they may take any place among those with their due time.
+    let mut rescheduled_retries = BTreeSet::new();
     let is_replaced = |event: &HistoryEvent| event.kind() == HistoryEventKind::Replaced;
     for (before, step) in trace.transitions() {
         eligibility.observe_endings(before, step);
@@ -21,9 +24,21 @@ pub fn check(trace: &Trace) -> Checked {
                     && it.due_ms == new.due_ms
                     && trace.events_at(it.sequence, step.now_ms).any(is_replaced)
             });
-            arrivals.insert(new.sequence, old.map_or(new.sequence, |old| arrivals[&old.sequence]));
+            arrivals.insert(new.sequence, old.map_or((new.sequence, 0, 0), |old| arrivals[&old.sequence]));
             if old.is_some_and(|old| unfinished.contains(&old.sequence)) {
                 unfinished.insert(new.sequence);
+            }
+        }
+        if let Command::MutateMatching(MutateMatching { mutation: Some(Mutation::Reschedule(_)), .. }) = step.command {
+            let is_moved = |old: &&Message| step.find(old.sequence).is_some_and(|new| new.due_ms != old.due_ms);
+            let mut moved: Vec<_> = before.queued().filter(is_moved).collect();
+            moved.sort_by_key(|it| (it.due_ms, arrivals[&it.sequence]));
+            for (index, it) in moved.into_iter().enumerate() {
+                if eligibility.retries.contains(&it.sequence) {
+                    rescheduled_retries.insert(it.sequence);
+                } else {
+                    arrivals.insert(it.sequence, (before.last_sequence, step.index, index));
+                }
             }
         }
         let is_ordered = step.view.settings.group_concurrency_max <= 1;
@@ -45,6 +60,7 @@ pub fn check(trace: &Trace) -> Checked {
                 let came_later = other.sequence > start.sequence.max(before.last_sequence);
                 let is_exempt = was_blocked
                     || came_later
+                    || rescheduled_retries.contains(&other.sequence) && other.due_ms == start.due_ms
                     || other.priority != start.priority
                     || eligibility.retries.contains(&start.sequence);
                 ensure!(step, is_exempt || place(start) < place(other), "{start:?} overtook {other:?}");

@@ -11,7 +11,8 @@ pub fn check(trace: &Trace) -> Checked {
     let mut witnessed = BTreeMap::<u64, Vec<_>>::new();
     for (before, step) in trace.transitions() {
         let mut witness = |sequence, kind| witnessed.entry(sequence).or_default().push((kind, step.now_ms));
-        (before.last_sequence + 1..=step.last_sequence).for_each(|sequence| witness(sequence, Published));
+        let is_used = |sequence: &u64| step.find(*sequence).is_some() || !trace.history[sequence].is_empty();
+        (before.last_sequence + 1..=step.last_sequence).filter(is_used).for_each(|it| witness(it, Published));
         step.acked().into_iter().for_each(|sequence| witness(sequence, Acknowledged));
         step.nacked().into_iter().filter(|it| !it.1.skip_attempt_count).for_each(|it| witness(it.0, Failed));
         step.starts.iter().for_each(|it| witness(it.sequence, Delivered));
@@ -21,7 +22,7 @@ pub fn check(trace: &Trace) -> Checked {
                 Some(MessageState::Failed) => event.disposition() == Disposition::Failed,
                 Some(MessageState::Retained) => event.disposition() == Disposition::Retained,
                 _ => {
-                    event.kind() == Redriven
+                    event.kind() == Moved
                         || event.kind() >= Acknowledged
                             && is_dead_letter == (event.disposition() == Disposition::DeadLettered)
                 }
@@ -36,10 +37,7 @@ pub fn check(trace: &Trace) -> Checked {
     }
     for (sequence, expected) in witnessed {
         let events = trace.history[&sequence].iter().map(|it| (it.kind(), it.at_ms));
-        let mut told: Vec<_> =
-            events.filter(|it| matches!(it.0, Published | Delivered | Failed | Acknowledged)).collect();
-        // A held message that an operator changes is published again, to the queue.
-        told.dedup_by(|one, other| (one.0, other.0) == (Published, Published));
+        let told: Vec<_> = events.filter(|it| matches!(it.0, Published | Delivered | Failed | Acknowledged)).collect();
         ensure!(
             trace.steps.last().unwrap(),
             told == expected,

@@ -1,26 +1,18 @@
 //! A job disappears only if a client has asked for that, or if the settings allow it and the history records it.
 
-use std::collections::BTreeMap;
-
 use dwell_machine::*;
 
 use super::trace::{Checked, Place, Step, Trace, ensure};
 
 pub fn check(trace: &Trace) -> Checked {
-    let (mut accepted, mut recalled_through) = (Vec::new(), BTreeMap::new());
+    let mut accepted = Vec::new();
     for (before, step) in trace.transitions() {
         accepted.extend(step.published);
-        if let Some((id, outcomes)) = step.recalled_id()
-            && outcomes.iter().any(|it| matches!(it, MutationOutcome::Done | MutationOutcome::Revoked))
-        {
-            recalled_through.extend(accepted.last().map(|last| (id, *last)));
-        }
         for number in before.messages.iter().map(|it| it.job).chain(step.published).filter(|it| !step.has_job(*it)) {
             let (job, old) = (&trace.jobs[number], before.messages.iter().find(|it| it.job == number));
-            let is_requested = recalled_through.get(job.id) >= Some(&number)
-                || old.is_some_and(|it| {
-                    step.acked() == Some(it.sequence) || matches!(step.mutation_of(it), Some(Mutation::Recall(_)))
-                });
+            let is_requested = old.is_some_and(|it| {
+                step.acked() == Some(it.sequence) || matches!(step.mutation_of(it), Some(Mutation::Recall(_)))
+            });
             let yields_to = |other: usize| match job.action {
                 // An older body is better than one that expires before it can run.
                 _ if old.is_some_and(|it| it.place != Place::Wait && it.is_expired(it.due_ms.max(step.now_ms))) => {
@@ -37,8 +29,8 @@ pub fn check(trace: &Trace) -> Checked {
                 old.map(|it| it.sequence).into_iter().chain(unseen).flat_map(|it| trace.events_at(it, step.now_ms));
             let may_expire = old.is_none_or(|it| {
                 it.is_expired(step.now_ms)
-                    || step.mutation_of(it).is_some()
-                    || it.state.is_parked() && job.expires_in_ms > 0
+                    || matches!(step.mutation_of(it), Some(Mutation::ExpireNow(_)))
+                    || it.place == Place::Exchange && it.state.is_parked() && job.expires_in_ms > 0
             });
             let is_recorded = events.any(|event| allows_removal(step, event, may_expire));
             ensure!(step, is_requested || is_replaced || is_recorded, "job {number} was lost: {old:?}");

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dwell_machine::{Command, Mutation, MutationOutcome, Reply};
+use dwell_machine::{Command, MessageState, Mutation, MutationOutcome, Reply};
 
-use super::trace::{Checked, Place, Trace, ensure};
+use super::trace::{Checked, Message, Place, Trace, ensure};
 
 pub fn check(trace: &Trace) -> Checked {
     // `open` holds the jobs that a recall by ID answers for. After an ack or a recall, the ID names a new piece of work.
@@ -14,19 +14,30 @@ pub fn check(trace: &Trace) -> Checked {
         is_bound = matches!(step.command, Command::Bind(_)) || is_bound && !matches!(step.command, Command::Unbind(_));
         open.extend(step.published);
         let selected = before.messages.iter().filter(|it| matches!(step.mutation_of(it), Some(Mutation::Recall(_))));
+        // A failed message no longer answers for an ID that has been used again.
+        let is_outdated = |it: &Message| {
+            it.state == MessageState::Failed
+                && step.recalled_id().is_some()
+                && trace.steps[..step.index]
+                    .iter()
+                    .flat_map(|it| &it.messages)
+                    .any(|other| other.shares_id(it) && other.sequence > it.sequence)
+        };
         let missed = selected
             .clone()
+            .filter(|it| !is_outdated(it))
             .find(|it| step.has_job(it.job) && (is_bound && it.is_waiting() || it.place == Place::Queue));
         ensure!(step, missed.is_none(), "the recall missed {missed:?}");
         let removed: Vec<usize> = selected.map(|it| it.job).filter(|job| !step.has_job(*job)).collect();
         let is_done = match &step.reply {
             Reply::Mutated { outcomes, .. } => outcomes.iter().all(|it| it.1 == MutationOutcome::Done),
-            reply => matches!(reply, Reply::MutatedMatching { revoked: 0, .. }),
+            reply => matches!(reply, Reply::MutatedMatching { counts, .. } if counts.revoked == 0),
         };
         if is_done {
             recalled.extend(removed.iter().copied());
-            if let Some((id, _)) = step.recalled_id() {
-                recalled.extend(open.iter().copied().filter(|job| trace.jobs[*job].id == id));
+            if let Some(id) = step.recalled_id() {
+                // An older failure stays where it is, and may return from there.
+                recalled.extend(open.iter().copied().filter(|job| trace.jobs[*job].id == id && !step.has_job(*job)));
             }
         }
         for ended in removed.into_iter().chain(step.acked().and_then(|it| before.find(it)).map(|it| it.job)) {

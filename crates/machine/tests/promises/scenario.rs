@@ -83,7 +83,7 @@ pub enum Op {
 }
 
 /// Returns the default value most of the time, and shrinks toward it.
-fn sometimes<T: Clone + Debug + Default + 'static>(values: &[T]) -> impl Strategy<Value = T> + use<T> {
+pub fn sometimes<T: Clone + Debug + Default + 'static>(values: &[T]) -> impl Strategy<Value = T> + use<T> {
     (weighted(0.3), select(values.to_vec())).prop_map(|(is_set, value)| if is_set { value } else { T::default() })
 }
 
@@ -152,7 +152,8 @@ fn job() -> impl Strategy<Value = Job> {
 fn command() -> impl Strategy<Value = Command> {
     let [now, soon] = [0, 700].map(|delay_ms| Mutation::Reschedule(Reschedule { delay_ms, due_at_ms: 0 }));
     let recall = Mutation::Recall(Recall {});
-    let mutation = || select([recall, recall, now, now, soon, Mutation::ExpireNow(ExpireNow {})].map(Some).to_vec());
+    let [expire, retry] = [Mutation::ExpireNow(ExpireNow {}), Mutation::Retry(Retry {})];
+    let mutation = || select([recall, recall, now, now, soon, expire, retry].map(Some).to_vec());
     let filter = (0..5, sometimes(&[1])).prop_map(|(state, priority_min)| {
         let (scheduled, ready, failed) = (state == 1, state == 2, state == 3);
         Filter { scheduled, ready, failed, retained: failed, priority_min, ..Filter::default() }
@@ -165,18 +166,20 @@ fn command() -> impl Strategy<Value = Command> {
     };
     let fields = subsequence(UPDATABLE.split(' ').map(String::from).collect::<Vec<_>>(), 1..8);
     prop_oneof![
-        6 => (select(IDS.to_vec()), mutation(), weighted(0.3), weighted(0.15)).prop_map(|(id, mutation, revoke, only_failed)| {
+        6 => (select(IDS.to_vec()), mutation(), weighted(0.3)).prop_map(move |(id, mutation, revoke)| {
+            let revoke = revoke && mutation != Some(retry);
             let (queue, message_id) = (QUEUE.into(), id.into());
-            Command::MutateById(MutateById { queue, message_id, mutation, revoke, only_failed, ..Default::default() })
+            Command::MutateById(MutateById { queue, message_id, mutation, revoke, ..Default::default() })
         }),
-        2 => (filter, mutation(), weighted(0.3)).prop_map(|(filter, mutation, revoke)| {
+        2 => (filter, mutation(), weighted(0.3)).prop_map(move |(filter, mutation, revoke)| {
+            let revoke = revoke && mutation != Some(retry);
             let queue = QUEUE.into();
             Command::MutateMatching(MutateMatching { queue, filter, mutation, revoke, ..Default::default() })
         }),
-        2 => select(vec![QUEUE, WAIT]).prop_map(|queue| {
-            let filter = Filter { failed: true, retained: queue == QUEUE, ready: queue == WAIT, ..Filter::default() };
-            Command::RedriveMatching(RedriveMatching { queue: queue.into(), filter, ..Default::default() })
+        2 => select(vec![QUEUE, WAIT]).prop_map(move |queue| {
+            Command::MutateMatching(MutateMatching { queue: queue.into(), mutation: Some(retry), ..Default::default() })
         }),
+        1 => Just(Command::MoveMatching(MoveMatching { queue: WAIT.into(), to: QUEUE.into(), ..Default::default() })),
         2 => (settings().boxed(), fields).prop_map(|(settings, mut fields)| {
             // These two settings exclude each other, so they change together.
             fields.extend(fields.contains(&"failed".into()).then(|| "dead_letter".into()));

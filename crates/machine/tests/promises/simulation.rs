@@ -210,8 +210,8 @@ impl Simulation {
                 deliveries.iter().for_each(|delivery| self.deliver(sender, delivery));
             }
             Reply::Refused(Refusal::SingleActiveConsumer { .. }) => process.has_connected = false,
-            // A failed message is retried only if it fits.
-            Reply::Refused(Refusal::NoRoomToRetry { .. }) => {}
+            // A failed message is retried only if it fits, and a delay queue refuses a reschedule.
+            Reply::Refused(Refusal::NoRoomToRetry { .. } | Refusal::InDelayQueue { .. }) => {}
             Reply::Refused(refusal) => panic!("{refusal}"),
             _ => {}
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::*;
 
-use super::scenario::Job;
+use super::scenario::{Job, WAIT};
 
 pub type Promise = fn(&Trace) -> Checked;
 pub type Checked = Result<(), Violation>;
@@ -142,33 +142,33 @@ impl Step {
         Some((copies[0].sequence, copies[0].conflict?))
     }
 
-    /// Returns the command's mutation if its ID or filter may select a message.
+    /// Returns the command's mutation if its ID or filter may select a message, and it applies to such a message.
     pub fn mutation_of(&self, message: &Message) -> Option<Mutation> {
-        let (mutation, revoke, is_selected) = match &self.command {
-            Command::MutateById(it) => {
-                let has_state = !it.only_failed || message.state == MessageState::Failed;
-                (it.mutation, it.revoke, it.message_id == message.id && has_state)
-            }
-            Command::MutateMatching(MutateMatching { mutation, revoke, filter, .. }) => {
+        let (queue, mutation, revoke, is_selected) = match &self.command {
+            Command::MutateById(it) => (&it.queue, it.mutation, it.revoke, it.message_id == message.id),
+            Command::MutateMatching(MutateMatching { queue, mutation, revoke, filter, .. }) => {
                 let has_state = (!filter.ready || message.state == MessageState::Ready)
                     && (!filter.scheduled || message.state == MessageState::Scheduled)
                     && (!filter.failed || message.state.is_parked());
-                (*mutation, *revoke, has_state && message.priority >= filter.priority_min)
+                (queue, *mutation, *revoke, has_state && message.priority >= filter.priority_min)
             }
             _ => return None,
         };
-        mutation.filter(|_| {
-            is_selected && message.place != Place::Wait && (revoke || message.state != MessageState::Leased)
-        })
+        let has_failed = message.state.is_parked() && message.place != Place::Exchange;
+        let applies = match mutation? {
+            Mutation::Recall(_) => true,
+            Mutation::Reschedule(_) => !has_failed,
+            Mutation::ExpireNow(_) => !has_failed && message.place != Place::Exchange,
+            Mutation::Retry(_) => has_failed || message.place == Place::Wait,
+        };
+        let is_here = (queue == WAIT) == (message.place == Place::Wait);
+        mutation.filter(|_| is_here && is_selected && applies && (revoke || message.state != MessageState::Leased))
     }
 
-    /// Returns the ID that the command recalls in every state, and the outcomes.
-    pub fn recalled_id(&self) -> Option<(&str, Vec<MutationOutcome>)> {
-        let (Command::MutateById(it), Reply::Mutated { outcomes, .. }) = (&self.command, &self.reply) else {
-            return None;
-        };
-        (matches!(it.mutation, Some(Mutation::Recall(_))) && !it.only_failed)
-            .then(|| (it.message_id.as_str(), outcomes.iter().map(|it| it.1).collect()))
+    /// Returns the ID that the command recalls.
+    pub fn recalled_id(&self) -> Option<&str> {
+        let Command::MutateById(it) = &self.command else { return None };
+        matches!(it.mutation, Some(Mutation::Recall(_))).then_some(&it.message_id)
     }
 
     pub fn attempts_max(&self) -> usize {
