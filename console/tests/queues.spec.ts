@@ -16,8 +16,8 @@ test("a queue is created, published to, paused and purged", async ({ page, broke
 
   await ui.button("Purge").click();
   await ui.submit();
-  await ui.expectText("Finished: 1 message recalled");
-  await expect(ui.value("Skipped: leased")).toHaveText("1");
+  await ui.expectText("Incomplete: 1 message recalled, 1 skipped");
+  await expect(ui.value("Skipped: leased")).toHaveText(/^1Try again/);
   await ui.button("Close").click();
   await ui.button("Purge").click();
   await page.getByLabel("Include leased messages").check();

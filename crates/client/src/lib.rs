@@ -111,7 +111,9 @@ pub use dwell_proto::v1::{
     HistoryEvent, HistoryEventKind, HistorySettings, RateLimit as DeclaredRateLimit,
 };
 pub use dwell_proto::v1::{ConsumerState, QueueConsumer, QueueHealth, QueueRates, QueueSample, QueueStatus, WaitCause};
-pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, ListSchedulesResponse as SchedulePage, Overlap};
+pub use dwell_proto::v1::{
+    CronDialect, DeclareScheduleResponse as ScheduleDeclared, ListSchedulesResponse as SchedulePage, Overlap,
+};
 pub use dwell_proto::v1::{DelayQueue, ListDelayQueuesResponse as DelayQueues};
 pub use dwell_proto::v1::{DurableProducer, ProducerSequence};
 pub use dwell_proto::v1::{

@@ -202,7 +202,7 @@ pub struct HistoryEvent {
     stack_trace: Option<String>,
     /// The worker that reported the failure.
     worker: Option<String>,
-    /// The user who recalled, rescheduled, expired or redrove the message.
+    /// The user who recalled, rescheduled, expired, retried or moved the message.
     user: Option<String>,
     disposition: Option<Disposition>,
 }

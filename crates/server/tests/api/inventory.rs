@@ -243,7 +243,7 @@ async fn a_dry_run_counts_matches_without_changing_them() {
     let stream = client.inventory.recall_matching(count).await.unwrap().into_inner();
     let counted = progress_of(stream).await;
     assert!(counted.len() >= 2 && counted.is_sorted_by_key(|step| step.examined), "{counted:?}");
-    let counted = *counted.last().unwrap();
+    let counted = counted.last().unwrap().clone();
     let expected = v1::MutationProgress { examined: 3004, leased: 1, done: true, matched: 3, ..Default::default() };
     assert_eq!(counted, expected);
     let after = client.describe("q").await;

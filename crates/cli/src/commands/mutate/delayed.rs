@@ -6,7 +6,7 @@ use dwell_client::{Client, DelayQueue, Error, Selection};
 use super::scope::{FilterArguments, ScopeArguments};
 use crate::arguments::GlobalArguments;
 use crate::commands::delay_queues;
-use crate::errors::revoked::Revoked;
+use crate::errors::received::Received;
 use crate::output;
 
 /// Runs `mutation`, and fails if the ID or filter also selects messages in a delay queue that feeds the queue. A dry run
@@ -25,7 +25,7 @@ pub async fn guard(
         return result;
     }
     let text = missed.join("\n");
-    let seems_applied = result.as_ref().err().is_none_or(|error| error.is::<Revoked>());
+    let seems_applied = result.as_ref().err().is_none_or(|error| error.is::<Received>());
     if seems_applied && !dry_run && !filter.all {
         bail!(text);
     }

@@ -10,7 +10,8 @@ use crate::namespaces::namespace::Namespace;
 
 pub fn to_proto(namespace: &Namespace, queue: &str, exported: Exported) -> v1::ExportedMessage {
     let publish = exported.to_publish(queue);
-    let Exported { mut view, omission, is_unique, awaits_routing, on_conflict, blocks_group, is_held, origin, .. } = exported;
+    let Exported { mut view, omission, is_unique, awaits_routing, on_conflict, blocks_group, is_held, origin, .. } =
+        exported;
     let sequence = view.sequence;
     let rank = sequence.wrapping_sub(view.record.rank_offset);
     let mut additional_routing_keys = std::mem::take(&mut view.record.additional_keys);
