@@ -130,6 +130,16 @@ fn an_expired_message_is_a_dead_letter_unless_it_comes_from_a_delay_queue() {
 }
 
 #[test]
+fn a_job_that_misses_its_deadline_for_lack_of_workers_is_a_dead_letter() {
+    let mut node = Node::plain();
+    declare_wait(&mut node, None);
+    node.attach(1, 0);
+    node.publish([PublishMessage { routing_key: "wait".into(), expires_at_ms: 10, ..job("a") }]);
+    node.run_until(1000);
+    assert_eq!(node.bulk(retry_all(QUEUE)).skipped.expired, 1);
+}
+
+#[test]
 fn a_message_that_has_returned_for_a_retry_is_not_a_dead_letter() {
     let mut node = dead_lettering_to(Some("wait"));
     declare_wait(&mut node, None);

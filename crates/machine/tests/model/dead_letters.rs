@@ -110,13 +110,14 @@ impl Reference {
         }
     }
 
-    /// Returns whether a message has waited for its expiry in a queue without workers, and goes to one with workers.
+    /// Returns whether a message has waited out its TTL in a queue without workers, and goes to one with workers.
     fn was_only_delayed(&self, dead: &Dead, targets: &BTreeSet<u64>) -> bool {
         let has_workers = |id: u64| {
             self.active_consumer_count(id) > 0 || self.queues.iter().any(|it| it.id == id && it.totals.acknowledged > 0)
         };
         dead.reason == Some(DeathReason::Expired)
             && dead.message.expires_at_ms != 0
+            && dead.message.record.published_expiry_ms == 0
             && !dead.message.is_dead_letter
             && !dead.had_acks
             && !has_workers(dead.message.queue)
