@@ -574,6 +574,8 @@ impl MessageRecord {
             published_at_ms: self.published_at_ms,
             first_published_at_ms: self.first_published_at_ms,
             published_expiry_ms: self.published_expiry_ms,
+            conflict_action: self.conflict_action,
+            conflict_queue: self.conflict_queue,
             ..MessageRecord::default()
         }
     }

@@ -46,6 +46,19 @@ fn a_message_that_expires_before_it_is_due_is_not_kept() {
 }
 
 #[test]
+fn a_message_that_can_run_is_kept_although_a_newer_one_would_expire() {
+    for (action, outcome, due_ms) in [(Keep, Kept, 1000), (ReplaceDueTime, Rescheduled, 2000)] {
+        let mut node = Node::plain();
+        node.attach(1, 10);
+        let plain = |body| PublishMessage { on_conflict: None, ..replacing(body, 1000) };
+        node.publish([plain("A"), PublishMessage { expires_at_ms: 500, ..plain("B") }]);
+        assert_eq!(node.upsert(keyed(action, "C", 2000)).outcome(), outcome);
+        node.run_until(3000);
+        assert_eq!(node.starts(), [("A", due_ms)]);
+    }
+}
+
+#[test]
 fn a_rejection_or_last_attempt_is_not_hidden_by_a_successor() {
     for (reject, expected) in [(true, (1, 0, 0)), (false, (0, 1, 0))] {
         let mut node = Node::new(QueueSettings { attempts_max: 1, ..Default::default() });

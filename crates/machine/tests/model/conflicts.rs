@@ -8,7 +8,8 @@ use dwell_machine::{
 use crate::model::publish::{Room, expiry};
 use crate::model::reference::{Exposure, Message, Place, Reference, replaces_in};
 
-/// The sequence numbers of the messages that have the same ID as a new message, oldest first.
+/// The sequence numbers of the messages that have the same ID as a new message, oldest first. Waiting messages that
+/// can still run, or that replace older bodies, come last.
 pub struct Conflicts {
     pub waiting: Vec<u64>,
     leased: Vec<u64>,
@@ -33,10 +34,11 @@ impl Reference {
     pub fn conflicts(&self, queue: u64, content: &Content, routing_key: &str) -> Conflicts {
         let has_id = |it: &Message| it.queue == queue && it.record.content.message_id == content.message_id;
         let oldest = self.messages.iter().filter(|(_, it)| has_id(it) && !it.is_parked()).take(CONFLICTS_MAX);
-        let (leased, waiting) = oldest
+        let (leased, mut waiting): (_, Vec<u64>) = oldest
             .filter(|(_, it)| !it.routes_due || it.record.routing_key == routing_key)
             .map(|(sequence, _)| *sequence)
             .partition(|sequence| matches!(self.messages[sequence].place, Place::Leased { .. }));
+        waiting.sort_by_key(|it| self.can_still_run(*it) || replaces_in(&self.messages[it].record, queue));
         Conflicts { waiting, leased }
     }
 
@@ -148,7 +150,8 @@ impl Reference {
         }
         let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
         let has_replaced = |it: &Message| {
-            replaces_in(&it.record, queue) && (it.delivery_count + it.requeued > 0 || it.exposure == Exposure::MayBeRunning)
+            replaces_in(&it.record, queue)
+                && (it.delivery_count + it.requeued > 0 || it.exposure == Exposure::MayBeRunning)
         };
         let waiting = waiting.into_iter().filter(|it| self.can_still_run(*it) || has_replaced(&self.messages[it]));
         let stored = waiting.chain(leased).filter_map(|sequence| {

@@ -62,14 +62,15 @@ impl<'a> From<&'a PublishMessage> for Identity<'a> {
 /// The messages in one queue that conflict with a new message.
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
-    /// The scheduled and ready messages, oldest first.
+    /// The scheduled and ready messages. The last one is kept, or passes on its place. It is the newest that can be
+    /// delivered before it expires or that replaces older bodies, or else the newest of all.
     waiting: Vec<Located>,
     /// Whether any of `waiting` can be delivered before it expires.
     pub has_viable_waiting: bool,
     leased: Vec<u64>,
-    /// The time from which the maximum wait of the newest waiting message is measured.
+    /// The time from which the maximum wait of the last waiting message is measured.
     first_published_at_ms: u64,
-    /// The absolute expiry time of the newest waiting message, or 0.
+    /// The absolute expiry time of the last waiting message, or 0.
     published_expiry_ms: u64,
 }
 
@@ -257,6 +258,7 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
     candidates.dedup_by_key(|(sequence, _)| *sequence);
     // The messages with the same ID that must stay as they are, because one of the publishers lacks the permission.
     let (mut conflicts, mut exempt) = (Conflicts::default(), Vec::new());
+    let mut has_current = false;
     for (sequence, id_row) in candidates {
         let has_same_id = |row: &Arc<MessageRecord>| row.content.message_id == identity.message_id;
         let Some(row) = read_metadata(step, queue_id, sequence, id_row)?.filter(has_same_id) else { continue };
@@ -280,6 +282,12 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
                 exempt.push(sequence);
                 continue;
             }
+            let is_current = !expires_first || row.replaces_in(queue_id);
+            if has_current && !is_current {
+                conflicts.waiting.insert(0, found);
+                continue;
+            }
+            has_current |= is_current;
             conflicts.first_published_at_ms = match row.first_published_at_ms {
                 _ if found.ticket.debounced_since_ms != 0 => found.ticket.debounced_since_ms,
                 _ if found.ticket.was_delivered() => step.clock.now_ms(),

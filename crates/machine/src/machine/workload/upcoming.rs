@@ -200,7 +200,8 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         }
         let exists = |it: &Job| it.stage == Stage::Running || !it.ticket.is_expired(now_ms);
         let counts = |it: &&Job| {
-            let has_replaced = it.ticket.has_run() && self.rows.get(&it.sequence).is_some_and(|it| it.replaces_in(queue.id));
+            let has_replaced =
+                it.ticket.has_run() && self.rows.get(&it.sequence).is_some_and(|it| it.replaces_in(queue.id));
             exists(it) && it.is_viable() || has_replaced
         };
         let arrival = Arrival { queue, row: &row, version: row.version_or(job.sequence), now_ms };
@@ -212,7 +213,9 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
         }
         rivals.retain(exists);
         if let Some(options) = row.on_conflict_in(queue.id) {
-            let (running, waiting): (Vec<Job>, Vec<Job>) = rivals.iter().partition(|it| it.stage == Stage::Running);
+            let (running, mut waiting): (Vec<Job>, Vec<Job>) = rivals.iter().partition(|it| it.stage == Stage::Running);
+            let replaces = |it: &Job| self.rows.get(&it.sequence).is_some_and(|it| it.replaces_in(queue.id));
+            waiting.sort_by_key(|it| it.is_viable() || replaces(it));
             if let Some(old) = waiting.last() {
                 self.take_place(&mut job, old, options.action())?;
             }
