@@ -33,8 +33,9 @@ mod workload;
 
 use compare::Pair;
 use dwell_machine::{
-    Binding, Command, ConflictAction, Content, DeclareExchange, DeclareQueue, Mutate, Mutation, OnConflict,
-    ProducerSequence, Publish, PublishMessage, QueueSettings, Recall, Reply, UpdateQueue, holding_queue,
+    Ack, Attach, Binding, Command, ConflictAction, Content, DeclareExchange, DeclareQueue, Detach, Lease, Mutate,
+    Mutation, OnConflict, ProducerSequence, Publish, PublishMessage, QueueSettings, Recall, Release, Reply,
+    UpdateQueue, holding_queue,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, TestCaseError};
@@ -163,6 +164,37 @@ fn a_holding_queue_can_be_neither_declared_nor_paused() -> Result<(), TestCaseEr
     let refused: Vec<bool> = pair.entry(commands)?.iter().map(|reply| matches!(reply, Reply::Refused(_))).collect();
     assert_eq!(refused, [true, false, true, true]);
     pair.drain()
+}
+
+#[test]
+fn a_drain_that_starts_and_ends_within_one_log_entry_is_not_compared() -> Result<(), TestCaseError> {
+    let queue = QUEUES[0];
+    let attach = |consumer: u64, credit| {
+        Command::Attach(Attach {
+            queue: queue.into(),
+            consumer_id: consumer.to_string(),
+            attachment: consumer,
+            credit,
+            session_timeout_ms: 100,
+            ..Attach::default()
+        })
+    };
+    let detach = |consumer| Command::Detach(Detach { consumer, attachment: consumer, ..Detach::default() });
+    let ack = |sequence| Command::Ack(Ack { queue: queue.into(), leases: vec![Lease { sequence, token: sequence }] });
+    let job = || publish(queue, 0, None);
+    let settings = QueueSettings { lease_timeout_ms: 1000, attempts_max: 5, ..QueueSettings::default() };
+    let mut pair = Pair::new()?;
+    pair.entry(vec![Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() })])?;
+    // Consumer 1 crashes, so message 1 becomes a suspect. It waits, because consumer 2 is never idle.
+    pair.entry(vec![attach(1, 1), attach(2, 2), job(), job(), detach(1)])?;
+    pair.settle(Clock::Forward(100))?;
+    pair.entry(vec![job(), ack(2), detach(2)])?;
+    pair.step(&Step::Entry { clock: Clock::Forward(60_000), ops: Vec::new() })?;
+    // The tick drains consumer 2, so the new message does not overtake the suspect. The ack ends the drain.
+    let result = pair.entry(vec![attach(2, 2), Command::Release(Release::default()), job(), ack(3)]);
+    assert!(matches!(result, Err(TestCaseError::Reject(_))), "{result:?}");
+    assert!(!pair.machine.queue(queue).unwrap().is_draining);
+    Ok(())
 }
 
 /// Publishes replacements in one request, each given as `(exchange, delay, body)`, and lets one tick release them.

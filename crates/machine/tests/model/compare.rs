@@ -11,7 +11,7 @@ use dwell_machine::{
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
-use crate::model::reference::{Outcome, Place, Reference};
+use crate::model::reference::{Outcome, Reference};
 use crate::model::store::StrictStore;
 use crate::model::workload::{
     Client, Clock, DURABLE_PRODUCER, EXCHANGES, QUEUES, SCHEDULES, START_MS, Step, discarding_defaults,
@@ -26,9 +26,6 @@ pub const TICKS_MAX: usize = 100;
 const ROUNDS_MAX: usize = 1000;
 /// The time after which all temporary state, such as deduplication IDs and stored replies, has expired.
 pub const FORGOTTEN_AFTER_MS: u64 = 8 * 24 * 60 * 60 * 1000;
-
-/// The time for which a suspect waits before a consumer is drained for it.
-const DRAIN_AFTER_MS: u64 = 20_000;
 
 /// A state machine and the reference model that it is compared with.
 pub struct Pair {
@@ -90,7 +87,6 @@ impl Pair {
     /// Applies one log entry to both the state machine and the reference model, compares the results, and returns the
     /// replies.
     pub fn entry(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, TestCaseError> {
-        self.assume_no_drain()?;
         let expected = self.reference.apply(self.clock_ms, &commands);
         let actual = self.apply(commands)?;
         self.compare_outcomes(&expected, &actual)?;
@@ -98,23 +94,11 @@ impl Pair {
         Ok(actual.replies)
     }
 
-    /// Rejects a workload in which a drain could start and end within the next log entry, where it would go unnoticed.
-    fn assume_no_drain(&self) -> Checked {
-        let suspects = self.reference.messages.values().filter(|it| it.alone && it.place == Place::Ready);
-        for suspect in suspects.filter(|suspect| suspect.due_at_ms + DRAIN_AFTER_MS <= self.clock_ms) {
-            let mut consumers = self.reference.consumers.iter().filter(|(_, it)| it.queue == suspect.queue);
-            prop_assume!(
-                consumers.all(|(key, it)| it.session_deadline_ms.is_some() || self.reference.held_by(*key).is_empty())
-            );
-        }
-        Ok(())
-    }
-
     fn apply(&mut self, commands: Vec<Command>) -> Result<Applied, TestCaseError> {
-        let applied = self.machine.apply(&mut StrictStore(&mut self.store), self.clock_ms, commands.clone());
-        let applied = applied.map_err(fault)?;
+        let mut store = StrictStore::new(&mut self.store);
+        let applied = self.machine.apply(&mut store, self.clock_ms, commands.clone()).map_err(fault)?;
         // The model has no timers for draining consumers, which few workloads reach.
-        prop_assume!(QUEUES.iter().filter_map(|name| self.machine.queue(name)).all(|queue| !queue.is_draining));
+        prop_assume!(!store.has_seen_drain);
         self.client.observe(&commands, &applied);
         Ok(applied)
     }
@@ -163,7 +147,6 @@ impl Pair {
     /// the reference model needs only one.
     pub fn settle(&mut self, clock: Clock) -> Checked {
         self.clock_ms = clock.after(self.clock_ms);
-        self.assume_no_drain()?;
         let expected = self.reference.apply(self.clock_ms, &[]);
         let mut actual = self.apply(Vec::new())?;
         self.compare_outcomes(&expected, &actual)?;

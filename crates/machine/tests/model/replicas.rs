@@ -53,7 +53,7 @@ impl<I: Invariants> Replicas<I> {
     }
 
     fn entry(&mut self, commands: Vec<Command>) -> Checked {
-        let led = self.machine.apply(&mut StrictStore(&mut self.store), self.clock_ms, commands.clone());
+        let led = self.machine.apply(&mut StrictStore::new(&mut self.store), self.clock_ms, commands.clone());
         let led = led.map_err(fault)?;
         self.client.observe(&commands, &led);
         let mut restarted = Machine::open(&self.follower).map_err(fault)?;
