@@ -53,6 +53,8 @@ pub(crate) struct Change {
     pub queue_id: u64,
     pub found: Located,
     pub action: Action,
+    /// Whether this is a held message whose replacement has already left the queue that was asked.
+    pub is_superseded: bool,
 }
 
 /// The effect of a [`Change`].
@@ -96,6 +98,8 @@ impl Change {
         let Located { state, ticket, .. } = &self.found;
         match self.action {
             _ if *state == MessageState::Leased => MutationOutcome::Revoked,
+            // The job lived on in its replacement, which a handler may have received.
+            _ if self.is_superseded => MutationOutcome::Replaced,
             Action::Recall if ticket.lease_lost => MutationOutcome::Revoked,
             Action::Recall if ticket.was_received() && self.found.can_retry() => MutationOutcome::Failed,
             Action::Recall if ticket.was_received() => MutationOutcome::RetryCancelled,
@@ -139,6 +143,7 @@ impl Request<'_> {
     pub fn decide(&self, context: &mut Context<'_, impl StoreRead>, entry: &Entry) -> StoreResult<Decision> {
         let (queue_id, found) = entry.stored(self.queue_id);
         let queue = &context.queues[queue_id];
+        let mut is_superseded = false;
         if let Entry::Held(held) = entry {
             let applies = matches!(self.operation, Operation::Mutate(Mutation::Recall(_) | Mutation::Reschedule(_)));
             // Without the permission check, a user could bind a queue for a moment, and destroy the messages that an
@@ -146,6 +151,10 @@ impl Request<'_> {
             if !applies || held.destinations.len() > 1 || !context.patterns.allows(self.recall_pattern, &queue.name) {
                 return Ok(Err(Skip::Held(queue_id)));
             }
+            let destination = &context.queues[self.queue_id];
+            let version = held.row.version_or(found.position.sequence);
+            let arrival = Arrival { queue: destination, row: &held.row, version, now_ms: context.now_ms };
+            is_superseded = destination.newest_version() != 0 && arrival.has_finished_newer(context.store)?;
         }
         if self.is_retry() && !found.can_retry() {
             return Ok(Err(Skip::NotFailed));
@@ -163,12 +172,13 @@ impl Request<'_> {
                 return Ok(Err(Skip::Failed));
             }
             Operation::Mutate(Mutation::Reschedule(_)) if is_delayed => return Ok(Err(Skip::InDelayQueue)),
+            Operation::Mutate(Mutation::Reschedule(_)) if is_superseded => return Ok(Err(Skip::Superseded)),
             Operation::Mutate(Mutation::Reschedule(to)) => Action::Reschedule(to),
             Operation::Mutate(Mutation::ExpireNow(_)) => Action::Expire,
             Operation::Mutate(Mutation::Retry(_)) => return decide_arrival(context, queue_id, found, None),
             Operation::Move(target) => return decide_arrival(context, queue_id, found, Some(target)),
         };
-        Ok(Ok(Change { queue_id, found: found.clone(), action }))
+        Ok(Ok(Change { queue_id, found: found.clone(), action, is_superseded }))
     }
 }
 
@@ -213,7 +223,7 @@ fn decide_arrival(
         return Ok(Err(Skip::Superseded));
     }
     let action = if to.is_none() && target == queue_id { Action::Revive } else { Action::Move(target, Box::new(row)) };
-    let change = Change { queue_id, found: found.clone(), action };
+    let change = Change { queue_id, found: found.clone(), action, is_superseded: false };
     if let Some((target, mut load)) = change.added_load() {
         load.add(context.reserved.get(&target).copied().unwrap_or_default());
         // Making room could evict messages that the same request has just stored.

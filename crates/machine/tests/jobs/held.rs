@@ -342,7 +342,7 @@ fn a_purge_of_ready_messages_spares_held_ones() {
 fn a_rescheduled_held_message_never_runs_after_a_newer_body() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     node.start_worker(10);
-    node.publish([later(replacing("old", 0), 100), replacing("new", 0)]);
+    node.publish([later(replacing("old", 0), 100), replacing("new", 10)]);
     assert_eq!(by_handle(&mut node, QUEUE, postpone(50)), Done);
     node.run_until(1000);
     assert_eq!(node.bodies(), ["new"]);
@@ -369,4 +369,15 @@ fn an_unroutable_message_is_reported() {
     node.run_until(100);
     assert!(node.effects.contains(&Effect::Unroutable { exchange: "later".into(), routing_key: "typo".into() }));
     assert_eq!(Inspector::new(&node.machine).queue(&node.machine.queue(HOLDING).unwrap()), [Problem::Retained(1)]);
+}
+
+#[test]
+fn a_held_message_does_not_answer_for_a_replacement_that_has_run() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.publish([later(PublishMessage { on_conflict: None, ..replacing("old", 0) }, HOUR_MS), replacing("new", 0)]);
+    node.receive(1);
+    node.ack(0);
+    assert_eq!(node.mutate("key", postpone(1000), false), [MutationOutcome::Replaced]);
+    assert_eq!([node.recall("key"), node.recall("key")], [[MutationOutcome::Acknowledged]; 2]);
+    assert_eq!(node.rows(Table::Messages), 0);
 }

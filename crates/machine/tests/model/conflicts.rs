@@ -143,6 +143,16 @@ impl Reference {
         }
     }
 
+    /// Returns whether `queue` shows a held message, although it has already finished a replacement.
+    pub fn is_held_in_vain(&self, queue: u64, sequence: u64) -> bool {
+        let Message { record, queue: stored_in, .. } = &self.messages[&sequence];
+        let is_returning = record.deaths.iter().any(|death| self.find(&death.queue).ok() == Some(queue));
+        let finished = self.finished_versions.get(&(queue, record.content.message_id.clone()));
+        *stored_in != queue
+            && (action_in(record, queue).is_some() || record.deaths.is_empty() || is_returning)
+            && finished.is_some_and(|it| *it > version(record, sequence))
+    }
+
     pub fn is_superseded(&self, queue: u64, record: &MessageRecord) -> bool {
         let is_returning = record.deaths.iter().any(|death| self.find(&death.queue).ok() == Some(queue));
         if action_in(record, queue).is_none() && !record.deaths.is_empty() && !is_returning {

@@ -113,6 +113,9 @@ impl Reference {
             let removed = [MutationOutcome::Done, MutationOutcome::RetryCancelled, MutationOutcome::Failed];
             outcomes.iter_mut().filter(|it| removed.contains(&it.1)).for_each(|it| it.1 = MutationOutcome::Revoked);
         }
+        if request.operation == Operation::Recall && outcomes.iter().all(|it| it.1 == MutationOutcome::Replaced) {
+            outcomes.retain(|_| has_more);
+        }
         if outcomes.is_empty() && !is_retry {
             let remembered = self.remembered(queue).iter();
             let named = remembered.filter(|(ended, id, _)| *ended > mutate.after && *id == mutate.message_id);
@@ -212,6 +215,7 @@ impl Reference {
             Operation::Move(target) => self.check_arrival(sequence, target, reserved),
             _ if message.is_leased() && !request.revoke => Err(Skip::Leased),
             Operation::Reschedule(_) | Operation::Expire if message.has_ended() => Err(Skip::Failed),
+            Operation::Reschedule(_) if self.is_held_in_vain(request.queue, sequence) => Err(Skip::Superseded),
             Operation::Recall | Operation::Reschedule(_) | Operation::Expire => Ok(()),
         }
     }
@@ -249,12 +253,16 @@ impl Reference {
 
     /// Removes a message. If it was held, `queue` remembers that too.
     fn recall(&mut self, queue: u64, sequence: u64) -> MutationOutcome {
-        let (outcome, ending) = self.messages[&sequence].recall_outcomes();
+        let (outcome, ending) = match self.is_held_in_vain(queue, sequence) {
+            true => (MutationOutcome::Replaced, MutationOutcome::Replaced),
+            false => self.messages[&sequence].recall_outcomes(),
+        };
         let event =
             if outcome == MutationOutcome::Revoked { HistoryEventKind::Revoked } else { HistoryEventKind::Recalled };
         let message = self.remove_message(sequence, event.into());
         self.totals(message.queue).recalled += 1;
         if message.queue != queue {
+            self.endings.entry(message.queue).or_default().last_mut().expect("the removal was recorded").2 = ending;
             let message_id = message.record.content.message_id;
             self.record_in(queue, sequence, &message_id, event.into());
             self.endings.entry(queue).or_default().push((sequence, message_id, ending));

@@ -13,12 +13,12 @@ pub fn check(trace: &Trace) -> Checked {
         let (old, new) = (before.view.totals, step.view.totals);
         ensure!(step, new.delivered - old.delivered == step.starts.len() as u64, "deliveries are miscounted");
         ensure!(step, new.acknowledged - old.acknowledged == u64::from(step.acked().is_some()), "acks are miscounted");
-        check_reply(before, step)?;
+        check_reply(trace, before, step)?;
     }
     Ok(())
 }
 
-fn check_reply(before: &Step, step: &Step) -> Checked {
+fn check_reply(trace: &Trace, before: &Step, step: &Step) -> Checked {
     let claimed = match &step.reply {
         Reply::MutatedMatching { counts, .. } => counts.mutated as usize,
         Reply::Mutated { outcomes, .. } => {
@@ -42,7 +42,11 @@ fn check_reply(before: &Step, step: &Step) -> Checked {
     for (old, mutation) in before.messages.iter().filter_map(|it| Some((it, step.mutation_of(it)?))) {
         let new = step.messages.iter().find(|it| it.job == old.job);
         let (is_certain, is_possible) = match mutation {
-            Mutation::Recall(_) => (new.is_none(), new.is_none()),
+            Mutation::Recall(_) => {
+                // The reply may report on the replacement of a held job instead.
+                let has_replacement = trace.jobs[old.job + 1..].iter().any(|it| it.id == old.id && it.replaces_body());
+                (new.is_none() && !(old.place == Place::Exchange && has_replacement), new.is_none())
+            }
             Mutation::ExpireNow(_) => (new != Some(old), new != Some(old)),
             Mutation::Retry(_) => {
                 let is_back = new.is_some_and(|it| it.place == Place::Queue && !it.state.is_parked());

@@ -46,7 +46,7 @@ pub fn apply(
 fn withdraw_and_apply(step: &mut Step<'_, impl Store>, change: Change, rank: Rank) -> StoreResult<MutationOutcome> {
     let outcome = change.outcome();
     let successor = withdraw(step, &change)?;
-    let Change { queue_id, mut found, action } = change;
+    let Change { queue_id, mut found, action, .. } = change;
     found.ticket.lease_lost |= found.state == MessageState::Leased;
     let sequence = found.position.sequence;
     let now_ms = step.clock.now_ms();
@@ -77,7 +77,7 @@ fn withdraw_and_apply(step: &mut Step<'_, impl Store>, change: Change, rank: Ran
 
 /// Takes a message out of its state. Returns the sequence number of a successor that takes its place, or 0.
 fn withdraw(step: &mut Step<'_, impl Store>, change: &Change) -> StoreResult<u64> {
-    let Change { queue_id, found, action } = change;
+    let Change { queue_id, found, action, .. } = change;
     if found.state != MessageState::Leased {
         reschedule::withdraw(step, *queue_id, found)?;
         return Ok(0);
@@ -107,6 +107,7 @@ fn ending_of(outcome: MutationOutcome) -> EndingKind {
         MutationOutcome::Revoked => EndingKind::Revoked,
         MutationOutcome::RetryCancelled => EndingKind::RetryCancelled,
         MutationOutcome::Failed => EndingKind::Discarded,
+        MutationOutcome::Replaced => EndingKind::Replaced,
         _ => EndingKind::Recalled,
     }
 }

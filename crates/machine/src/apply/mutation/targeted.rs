@@ -70,6 +70,10 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
         let outcomes = &mut results.outcomes;
         if matches!(command.mutation, Some(Mutation::Recall(_))) {
             report_lost_leases(step, queue_id, hash, outcomes)?;
+            // The caller wants to know what became of the replacement.
+            if !page.has_more && outcomes.iter().all(|it| it.1 == MutationOutcome::Replaced) {
+                outcomes.clear();
+            }
         }
         if outcomes.is_empty() && !page.has_more && !request.is_retry() {
             *outcomes = past_outcomes(step, queue_id, hash, command.after)?;
