@@ -73,7 +73,7 @@ impl Machine {
         let Ok(queue_id) = self.state.queues.resolve(queue) else { return Ok(None) };
         let contents = self.state.contents(queue_id);
         let mut page = contents.with_id(store, message_id, after)?;
-        page.merge(contents.parked_with_id(store, MessageState::Failed, key::hash(message_id), after)?);
+        page.merge(contents.failed_with_id(store, key::hash(message_id), after)?);
         let IdPage { sequences, mut entries, has_more, .. } = page;
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for sequence in sequences {

@@ -16,6 +16,7 @@ use super::topology::Topology;
 use super::{id_index, last_failures, message_records, messages};
 use crate::command::Filter;
 use crate::limits::{HELD_SCAN_MAX, MUTATE_BYTES_MAX, MUTATE_HANDLES_MAX};
+use crate::record::QueueKind;
 use crate::routing::Destination;
 use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key};
 
@@ -244,19 +245,29 @@ impl<'a> Contents<'a> {
         Ok(None)
     }
 
-    /// Returns the first page of the messages with an ID and a sequence number above `after`, except failed ones.
+    /// Returns the first page of the messages with an ID and a sequence number above `after`, except failed messages
+    /// and retained dead letters.
     pub fn with_id(self, store: &impl StoreRead, message_id: &str, after: u64) -> StoreResult<IdPage> {
         let hash = key::hash(message_id);
         let mut page = IdPage::default();
         self.add_held(store, message_id, after, &mut page)?;
         page.merge(id_index::scan(store, self.queue(), hash, after, MUTATE_HANDLES_MAX + 1)?);
-        page.merge(self.parked_with_id(store, MessageState::Retained, hash, after)?);
+        if self.queue().kind() == QueueKind::Holding {
+            page.merge(self.parked_with_id(store, MessageState::Retained, hash, after)?);
+        }
         Ok(page)
     }
 
-    /// Returns the failed or retained messages with an ID's hash and a sequence number above `after`, for
-    /// [`IdPage::merge`].
-    pub fn parked_with_id(
+    /// Returns the messages that [`Self::with_id`] omits, by the hash of their ID, for [`IdPage::merge`].
+    pub fn failed_with_id(self, store: &impl StoreRead, hash: u64, after: u64) -> StoreResult<Vec<u64>> {
+        let mut sequences = self.parked_with_id(store, MessageState::Failed, hash, after)?;
+        if self.queue().kind() != QueueKind::Holding {
+            sequences.extend(self.parked_with_id(store, MessageState::Retained, hash, after)?);
+        }
+        Ok(sequences)
+    }
+
+    fn parked_with_id(
         self,
         store: &impl StoreRead,
         state: MessageState,

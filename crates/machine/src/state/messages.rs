@@ -38,7 +38,13 @@ pub(crate) struct Located {
 impl Located {
     /// Returns whether a retry applies to the message.
     pub fn can_retry(&self) -> bool {
-        self.state.is_parked() || self.ticket.is_dead_letter
+        self.has_failed() || self.ticket.is_dead_letter && !self.state.is_parked()
+    }
+
+    /// Returns whether this is a failed message or a retained dead letter. A message that is retained for lack of a
+    /// route from its delayed exchange has not failed.
+    pub fn has_failed(&self) -> bool {
+        self.state.is_parked() && !self.ticket.routes_due
     }
 }
 

@@ -162,13 +162,11 @@ impl Request<'_> {
         if found.state == MessageState::Leased && (!self.revoke || self.is_retry()) {
             return Ok(Err(Skip::Leased));
         }
-        // A message that is retained for lack of a route from its delayed exchange has not failed.
-        let has_failed = found.state.is_parked() && !found.ticket.routes_due;
         let is_delayed =
             found.state == MessageState::Ready && queue.settings().amqp.is_some() && queue.awaits_expiry(&found.ticket);
         let action = match self.operation {
             Operation::Mutate(Mutation::Recall(_)) => Action::Recall,
-            Operation::Mutate(Mutation::Reschedule(_) | Mutation::ExpireNow(_)) if has_failed => {
+            Operation::Mutate(Mutation::Reschedule(_) | Mutation::ExpireNow(_)) if found.has_failed() => {
                 return Ok(Err(Skip::Failed));
             }
             Operation::Mutate(Mutation::Reschedule(_)) if is_delayed => return Ok(Err(Skip::InDelayQueue)),

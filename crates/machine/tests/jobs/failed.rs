@@ -163,10 +163,9 @@ fn a_recall_by_id_deletes_no_earlier_failure_and_does_not_block_its_retry() {
     for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
         (0..3).for_each(|_| publish_and_fail(&mut node, named("nightly")));
         node.publish([PublishMessage { delay_ms: HOUR_MS, ..named("nightly") }]);
-        // Retained dead letters would still be routed, so the recall includes them, and says so.
-        let retained = node.view().counts.retained as usize;
-        assert_eq!(node.recall("nightly"), [vec![Failed; retained], vec![Done]].concat());
-        assert_eq!(node.bulk(retry_all(kept_in)).mutated as usize, 3 - retained);
+        assert_eq!(node.recall("nightly"), [Done]);
+        assert_eq!(node.recall("nightly").last(), Some(&MutationOutcome::Recalled));
+        assert_eq!(node.bulk(retry_all(kept_in)).mutated, 3);
     }
 }
 

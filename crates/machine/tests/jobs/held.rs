@@ -381,3 +381,13 @@ fn a_held_message_does_not_answer_for_a_replacement_that_has_run() {
     assert_eq!([node.recall("key"), node.recall("key")], [[MutationOutcome::Acknowledged]; 2]);
     assert_eq!(node.rows(Table::Messages), 0);
 }
+
+#[test]
+fn a_message_without_a_route_is_not_a_failed_job() {
+    let mut node = delayed(ExchangeKind::Direct, &[]);
+    node.publish([later(named("m"), 10)]);
+    node.run_until(100);
+    assert_eq!(node.machine.queue(HOLDING).unwrap().counts.retained, 1);
+    assert_eq!(node.bulk(retry_all(HOLDING)).mutated, 0);
+    assert_eq!([RETRY, RECALL].map(|it| node.mutate_in(HOLDING, "m", it, false)), [[Unknown], [Done]]);
+}

@@ -153,7 +153,8 @@ fn retained_dead_letters_do_not_hide_a_waiting_message() {
     assert_eq!(node.view().counts.retained, 1100);
     node.upsert(replacing("A", 0));
     assert_eq!(node.upsert(replacing("B", 0)).outcome(), Replaced);
-    assert_eq!(node.recall("key"), [MutationOutcome::Done; limits::MUTATE_HANDLES_MAX]);
+    assert_eq!(node.recall("key"), [MutationOutcome::Done]);
+    assert_eq!(node.view().counts.retained, 1100);
     node.assert_deletes_cleanly();
 }
 

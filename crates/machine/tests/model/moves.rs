@@ -109,7 +109,7 @@ impl Reference {
 impl Message {
     /// Returns whether a retry applies to the message.
     pub fn is_failed_job(&self) -> bool {
-        self.is_parked() || self.is_dead_letter
+        if self.is_parked() { self.has_ended() } else { self.is_dead_letter }
     }
 
     /// Returns whether only a retry or a move can make the message run again.

@@ -142,11 +142,12 @@ impl Reference {
             return named.filter(|(_, it)| it.queue == request.queue && it.is_failed_job()).map(|it| *it.0).collect();
         }
         let shown = named.filter(|(_, message)| self.shows(request.queue, message));
-        let stored = shown.clone().filter(|(_, message)| !message.is_failed()).map(|it| *it.0);
+        let stored = shown.clone().filter(|(_, message)| !message.has_ended()).map(|it| *it.0);
         let endings = self.remembered(request.queue).iter();
         let ended = endings.filter(|(_, id, end)| id == message_id && *end != MutationOutcome::Discarded);
+        let ended = ended.filter(|(sequence, ..)| !self.messages.get(sequence).is_some_and(Message::has_ended));
         let newest = stored.chain(ended.map(|it| it.0)).max().unwrap_or(0);
-        shown.filter(|(sequence, message)| !message.is_failed() || **sequence > newest).map(|it| *it.0).collect()
+        shown.filter(|(sequence, message)| !message.has_ended() || **sequence > newest).map(|it| *it.0).collect()
     }
 
     /// Returns whether a queue remembers a message with this ID that ended while a handler may have been running it.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dwell_machine::{Command, MessageState, Mutation, MutationOutcome, Reply};
+use dwell_machine::{Command, Mutation, MutationOutcome, Reply};
 
 use super::trace::{Checked, Message, Place, Trace, ensure};
 
@@ -14,9 +14,10 @@ pub fn check(trace: &Trace) -> Checked {
         is_bound = matches!(step.command, Command::Bind(_)) || is_bound && !matches!(step.command, Command::Unbind(_));
         open.extend(step.published);
         let selected = before.messages.iter().filter(|it| matches!(step.mutation_of(it), Some(Mutation::Recall(_))));
-        // A failed message no longer answers for an ID that has been used again.
+        // A failed job no longer answers for an ID that has been used again.
         let is_outdated = |it: &Message| {
-            it.state == MessageState::Failed
+            it.state.is_parked()
+                && it.place == Place::Queue
                 && step.recalled_id().is_some()
                 && trace.steps[..step.index]
                     .iter()

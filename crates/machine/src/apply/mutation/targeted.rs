@@ -14,7 +14,7 @@ use crate::record::{EndingKind, EndingRecord, HeldMessages, MutationOutcome};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::state::mutation_rules::{Operation, Request, Skip};
-use crate::state::{IdPage, MessageState, id_index, message_records, messages};
+use crate::state::{IdPage, id_index, message_records, messages};
 use crate::store::{Store, StoreResult, key};
 
 /// The results of a request.
@@ -104,12 +104,15 @@ fn request<'a>(
 fn find_current(step: &mut Step<'_, impl Store>, queue_id: u64, message_id: &str, after: u64) -> StoreResult<IdPage> {
     let mut page = step.contents(queue_id).with_id(step.store, message_id, after)?;
     let queue = &step.queues[queue_id];
-    if queue.counts().failed > 0 && !page.has_more {
-        let hash = key::hash(message_id);
+    let hash = key::hash(message_id);
+    let failed = step.contents(queue_id).failed_with_id(step.store, hash, after)?;
+    if !failed.is_empty() && !page.has_more {
         let log = step.scratch.outcomes.read(step.store, queue_id, &queue.outcomes)?;
         let ended = log.iter().filter(|it| it.message_id == hash && it.kind() != EndingKind::Discarded);
-        let newest = ended.map(|it| it.sequence).chain(page.sequences.last().copied()).fold(after, u64::max);
-        page.merge(step.contents(queue_id).parked_with_id(step.store, MessageState::Failed, hash, newest)?);
+        // A retained dead letter can have an outcome of its own.
+        let ended = ended.map(|it| it.sequence).filter(|sequence| !failed.contains(sequence));
+        let newest = ended.chain(page.sequences.last().copied()).fold(after, u64::max);
+        page.merge(step.contents(queue_id).failed_with_id(step.store, hash, newest)?);
     }
     Ok(page)
 }
@@ -128,8 +131,7 @@ fn find_failed_jobs(step: &Step<'_, impl Store>, queue_id: u64, hash: u64, after
         // A client resumes after the last result, so it would request an empty page forever.
         page.has_more = candidates.len() > MUTATE_HANDLES_MAX && !page.sequences.is_empty();
     }
-    page.merge(contents.parked_with_id(step.store, MessageState::Failed, hash, after)?);
-    page.merge(contents.parked_with_id(step.store, MessageState::Retained, hash, after)?);
+    page.merge(contents.failed_with_id(step.store, hash, after)?);
     let mut bytes = 0;
     for (index, &sequence) in page.sequences.iter().enumerate() {
         if bytes >= MUTATE_BYTES_MAX {

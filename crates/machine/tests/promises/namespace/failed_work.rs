@@ -51,9 +51,8 @@ pub fn check(trace: &Trace) -> Checked {
 
 /// Checks that a failed message has not answered for an ID that was used again, unless that job has failed too.
 fn check_recall_by_id(trace: &Trace, before: &Step, step: &Step, old: &Message, acknowledged: &[&Message]) -> Checked {
-    if old.state == MessageState::Failed && step.request().is_some_and(|it| matches!(it.target, Target::Id(_))) {
-        let mut others =
-            before.messages.iter().filter(|it| it.state != MessageState::Failed).chain(acknowledged.iter().copied());
+    if old.state.is_parked() && !old.is_held() && step.request().is_some_and(|it| matches!(it.target, Target::Id(_))) {
+        let mut others = before.messages.iter().filter(|it| !it.state.is_parked()).chain(acknowledged.iter().copied());
         let newer =
             others.find(|it| it.is_shown_in(old.queue) && trace.share_id(it, old) && it.sequence > old.sequence);
         ensure!(step, newer.is_none(), "{old:?} was recalled instead of {newer:?}");
