@@ -344,6 +344,8 @@ pub(crate) enum EndingKind {
     Routed = 6,
     /// The message was recalled while it waited for another attempt.
     RetryCancelled = 7,
+    /// The message lives on in another queue. Without this record, an earlier message would answer for its ID.
+    Moved = 8,
 }
 
 /// A record of why a message was removed from its queue.

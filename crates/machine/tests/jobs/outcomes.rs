@@ -96,6 +96,17 @@ fn a_bulk_recall_counts_the_jobs_that_handlers_have_received() {
 }
 
 #[test]
+fn an_earlier_recall_does_not_answer_for_a_message_that_was_moved() {
+    let mut node = Node::plain();
+    node.apply(declare("other", QueueSettings::default()));
+    node.publish([named("m")]);
+    assert_eq!(node.recall("m"), [Done]);
+    node.publish([named("m")]);
+    assert_eq!(node.bulk(move_all(QUEUE, "other")).mutated, 1);
+    assert_eq!(node.recall("m"), [Recalled, MutationOutcome::Gone]);
+}
+
+#[test]
 fn a_reschedule_in_a_delay_queue_is_refused_because_it_would_restart_the_ttl() {
     let amqp = Some(AmqpSettings::default());
     let mut node = Node::new(QueueSettings { amqp, message_ttl_ms: HOUR_MS, ..dead_letters_to("work") });

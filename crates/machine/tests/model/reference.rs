@@ -573,11 +573,8 @@ impl Reference {
         self.release_group(sequence);
         let message = self.messages.remove(&sequence).expect("a referenced message should exist");
         self.record_activity(message.queue);
-        // No outcome is recorded for a message that moves to another queue.
-        if end != MutationOutcome::Gone {
-            let message_id = message.record.content.message_id.clone();
-            self.endings.entry(message.queue).or_default().push((sequence, message_id, end));
-        }
+        let message_id = message.record.content.message_id.clone();
+        self.endings.entry(message.queue).or_default().push((sequence, message_id, end));
         // If the message was recalled or was published as `unique`, allow its deduplication ID to be reused. This
         // requires the ID to be stored in the message's record.
         let is_kept = !message.record.dedupe_id.is_empty();

@@ -26,17 +26,16 @@ pub(crate) enum Removal {
 }
 
 impl Removal {
-    /// Returns the final outcome to record for the removed message, or `None` if no outcome is recorded.
-    fn kind(self) -> Option<EndingKind> {
+    /// Returns the final outcome to record for the removed message.
+    fn kind(self) -> EndingKind {
         match self {
-            Removal::Acknowledged => Some(EndingKind::Acknowledged),
-            Removal::Recalled(kind) => Some(kind),
-            Removal::Replaced => Some(EndingKind::Replaced),
-            Removal::Died(DeathReason::Expired) => Some(EndingKind::Expired),
-            Removal::Evicted | Removal::Died(_) => Some(EndingKind::Discarded),
-            // Record no outcome for a message that moved to another queue. Later lookups report it as gone.
-            Removal::Moved => None,
-            Removal::Routed => Some(EndingKind::Routed),
+            Removal::Acknowledged => EndingKind::Acknowledged,
+            Removal::Recalled(kind) => kind,
+            Removal::Replaced => EndingKind::Replaced,
+            Removal::Died(DeathReason::Expired) => EndingKind::Expired,
+            Removal::Evicted | Removal::Died(_) => EndingKind::Discarded,
+            Removal::Moved => EndingKind::Moved,
+            Removal::Routed => EndingKind::Routed,
         }
     }
 
@@ -145,7 +144,7 @@ pub fn record_outcome(
     ticket: &Ticket,
     removal: Removal,
 ) -> StoreResult<()> {
-    let Some(kind) = removal.kind() else { return Ok(()) };
+    let kind = removal.kind();
     let queue = step.queues.modify(queue_id);
     let lease_lost =
         ticket.lease_lost && ticket.message_id != 0 && matches!(kind, EndingKind::Expired | EndingKind::Discarded);

@@ -316,6 +316,7 @@ fn to_outcome(ending: &EndingRecord) -> MutationOutcome {
         EndingKind::Revoked => MutationOutcome::Revoked,
         EndingKind::Routed => MutationOutcome::Routed,
         EndingKind::Replaced => MutationOutcome::Replaced,
+        EndingKind::Moved => MutationOutcome::Gone,
     }
 }
 
