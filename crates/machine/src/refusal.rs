@@ -104,7 +104,8 @@ pub enum Refusal {
     #[error("queue `{queue}` is too full to retry failed messages; wait for its consumers, or raise its limits")]
     NoRoomToRetry { queue: String },
     #[error(
-        "the message only waits to expire in the delay queue `{queue}`, and a new due time would start its TTL again; \
+        "the message only waits to expire in the delay queue `{queue}`, so a reschedule would start its delay again, and a \
+         move would end it; \
          to pass it on now, expire it (`dwell expire`); for another time, recall it and publish it again"
     )]
     InDelayQueue { queue: String },

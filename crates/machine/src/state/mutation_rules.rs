@@ -79,7 +79,7 @@ pub(crate) enum Skip {
     Failed,
     /// A retry applies only to failed jobs.
     NotFailed,
-    /// A new due time would start the TTL again by which a delay queue passes the message on.
+    /// The message is delayed by its TTL, which a reschedule would start again, and a move would ignore.
     InDelayQueue,
     Expired,
     Superseded,
@@ -174,6 +174,9 @@ impl Request<'_> {
             Operation::Mutate(Mutation::Reschedule(to)) => Action::Reschedule(to),
             Operation::Mutate(Mutation::ExpireNow(_)) => Action::Expire,
             Operation::Mutate(Mutation::Retry(_)) => return decide_arrival(context, queue_id, found, None),
+            Operation::Move(target) if is_delayed && !context.queues[target].may_delay() => {
+                return Ok(Err(Skip::InDelayQueue));
+            }
             Operation::Move(target) => return decide_arrival(context, queue_id, found, Some(target)),
         };
         Ok(Ok(Change { queue_id, found: found.clone(), action, is_superseded }))

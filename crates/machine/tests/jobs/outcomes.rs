@@ -107,7 +107,7 @@ fn an_earlier_recall_does_not_answer_for_a_message_that_was_moved() {
 }
 
 #[test]
-fn a_reschedule_in_a_delay_queue_is_refused_because_it_would_restart_the_ttl() {
+fn a_reschedule_or_move_in_a_delay_queue_is_refused_because_it_would_change_the_delay() {
     let amqp = Some(AmqpSettings::default());
     let mut node = Node::new(QueueSettings { amqp, message_ttl_ms: HOUR_MS, ..dead_letters_to("work") });
     node.apply(declare("work", QueueSettings::default()));
@@ -116,7 +116,8 @@ fn a_reschedule_in_a_delay_queue_is_refused_because_it_would_restart_the_ttl() {
     let by_id = MutateById { queue: QUEUE.into(), message_id: "m".into(), mutation, ..Default::default() };
     let by_handle = Mutate { queue: QUEUE.into(), sequences: vec![1], mutation, ..Default::default() };
     let by_filter = all_of(QUEUE, postpone(1000));
-    for command in [Command::MutateById(by_id), Command::Mutate(by_handle), Command::MutateMatching(by_filter)] {
+    let reschedules = [Command::MutateById(by_id), Command::Mutate(by_handle), Command::MutateMatching(by_filter)];
+    for command in reschedules.into_iter().chain([move_all(QUEUE, "work")]) {
         assert_eq!(node.refusal(command), Refusal::InDelayQueue { queue: QUEUE.into() });
     }
     assert_eq!(node.mutate("m", EXPIRE, false), [Done]);
