@@ -528,7 +528,10 @@ impl MessageRecord {
     pub(crate) fn leave(&mut self, queue: u64, sequence: u64, ticket: &Ticket, was_only_delayed: bool) {
         let attempts = self.earlier_attempts().saturating_add(ticket.delivery_count);
         let ttl_ms = if ticket.zero_ttl { 0 } else { self.published_ttl_ms };
-        let expires_at_ms = self.published_expiry_ms;
+        // A dead letter does not expire, but its job still has a deadline.
+        let earlier_ms =
+            self.moved_from.as_ref().filter(|from| !from.was_only_delayed).map_or(0, |from| from.expires_at_ms);
+        let expires_at_ms = min_nonzero(self.published_expiry_ms, earlier_ms);
         let from = MovedFrom { queue, sequence, attempts, was_only_delayed, ttl_ms, expires_at_ms };
         self.moved_from = Some(Box::new(from));
     }

@@ -13,7 +13,7 @@ use super::queues::Queues;
 use super::recall_patterns::RecallPatterns;
 use super::versions::Arrival;
 use crate::command::{Mutation, Reschedule};
-use crate::record::{MessageRecord, MutationOutcome};
+use crate::record::{DeathReason, MessageRecord, MutationOutcome};
 use crate::store::{StoreRead, StoreResult, Table, corrupt};
 
 /// The operation to apply to each selected message.
@@ -65,7 +65,7 @@ pub(crate) enum Action {
     Expire,
     /// Make a failed or retained message ready in its own queue.
     Revive,
-    /// Store the record in the queue with this ID instead.
+    /// Store the record, with its due time, in the queue with this ID instead.
     Move(u64, Box<MessageRecord>),
 }
 
@@ -223,6 +223,9 @@ fn decide_arrival(
     {
         return Ok(Err(Skip::Superseded));
     }
+    // A retry does not inherit a delay from the dead-letter queue. But a job that overflowed may not be due yet.
+    let has_overflowed = row.deaths.first().is_some_and(|death| death.reason() == DeathReason::Overflow);
+    row.due_at_ms = if to.is_none() && !has_overflowed { now_ms } else { found.position.due_at_ms };
     let action = if to.is_none() && target == queue_id { Action::Revive } else { Action::Move(target, Box::new(row)) };
     let change = Change { queue_id, found: found.clone(), action, is_superseded: false };
     if let Some((target, mut load)) = change.added_load() {

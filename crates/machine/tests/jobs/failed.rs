@@ -210,6 +210,27 @@ fn a_retried_or_moved_job_keeps_its_deadline_and_stays_once_that_has_passed() {
 }
 
 #[test]
+fn a_job_keeps_its_deadline_through_several_dead_letter_queues() {
+    let mut node = with_one_attempt(dead_letters_to("dead"));
+    node.apply(declare("dead", QueueSettings { message_ttl_ms: 10, ..dead_letters_to("archive") }));
+    node.apply(declare("archive", QueueSettings::default()));
+    publish_and_fail(&mut node, PublishMessage { expires_at_ms: 100, ..named("late") });
+    node.run_until(200);
+    let counts = node.bulk(move_all("archive", QUEUE));
+    assert_eq!((counts.mutated, counts.skipped.expired), (0, 1));
+}
+
+#[test]
+fn a_retry_does_not_inherit_the_delay_of_the_dead_letter_queue() {
+    let mut node = with_one_attempt(dead_letters_to("dead"));
+    node.apply(declare("dead", QueueSettings { default_delay_ms: HOUR_MS, ..Default::default() }));
+    publish_and_fail(&mut node, named("m"));
+    node.bulk(retry_all("dead"));
+    node.run_until(1);
+    assert_eq!(node.bodies(), ["m", "m"]);
+}
+
+#[test]
 fn a_retried_message_is_unique_again() {
     let mut node = with_one_attempt(QueueSettings::default());
     publish_and_fail(&mut node, unique("a"));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dwell_machine::{HistoryEventKind, MessageRecord, MovedFrom, Reschedule};
+use dwell_machine::{DeathReason, HistoryEventKind, MessageRecord, MovedFrom, Reschedule};
 
 use crate::model::conflicts::action_in;
 use crate::model::mutations::Skip;
@@ -56,6 +56,11 @@ impl Reference {
     /// Makes a failed job run again in `origin`.
     pub fn retry(&mut self, sequence: u64, origin: u64) {
         if origin != self.messages[&sequence].queue {
+            let now_ms = self.now_ms;
+            let message = self.message(sequence);
+            if message.record.deaths[0].reason() != DeathReason::Overflow {
+                message.due_at_ms = now_ms;
+            }
             return self.move_to(sequence, origin);
         }
         let now = Reschedule::default();
@@ -126,6 +131,9 @@ pub fn moved_from(sequence: u64, message: &Message, record: &MessageRecord) -> M
         attempts: record.moved_from.as_ref().map_or(0, |from| from.attempts) + message.delivery_count,
         was_only_delayed: false,
         ttl_ms: record.published_ttl_ms,
-        expires_at_ms: record.published_expiry_ms,
+        expires_at_ms: match &record.moved_from {
+            Some(from) if !from.was_only_delayed => from.expires_at_ms,
+            _ => record.published_expiry_ms,
+        },
     }
 }

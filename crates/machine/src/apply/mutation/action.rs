@@ -149,7 +149,8 @@ fn move_to(
     }
     row.leave(queue_id, position.sequence, &Ticket { zero_ttl: false, ..*ticket }, false);
     let dedupe_id = std::mem::take(&mut row.dedupe_id);
-    let mut draft = Draft::moved(row, ticket, Due::At(position.due_at_ms));
+    let due = Due::At(row.due_at_ms);
+    let mut draft = Draft::moved(row, ticket, due);
     let is_unique = ticket.dedupe() == DedupeKind::Unique;
     if is_unique && step.queues[target].dedupe.find(step.store, step.clock, &dedupe_id)?.is_none() {
         draft.dedupe = DedupeKind::Unique;

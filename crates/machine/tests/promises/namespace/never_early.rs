@@ -24,6 +24,8 @@ pub fn check(trace: &Trace) -> Checked {
                 (Event::Batch { started_ms, .. }, Some(Verb::Reschedule(delay_ms))) if new != Some(old) => {
                     started_ms + delay_ms
                 }
+                // A retry is a request to run a failed job now.
+                (_, Some(Verb::Retry)) if new != Some(old) => 0,
                 _ => continue,
             };
             if old.is_held() {
