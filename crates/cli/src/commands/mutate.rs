@@ -12,10 +12,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use dwell_client::{
-    Client, Filter, MessageState, MutationOutcome, MutationProgress, MutationResult, Selection, Target,
-};
-use dwell_proto::enums::ApiEnum as _;
+use dwell_client::{Client, Filter, MutationOutcome, MutationProgress, MutationResult, Selection, Target};
 
 use self::change::Change;
 use self::due_time::{DueTime, Requested};
@@ -231,7 +228,7 @@ pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyho
 }
 
 pub async fn move_messages(global: &GlobalArguments, arguments: MoveArguments) -> anyhow::Result<()> {
-    let MoveArguments { scope, to_queue, mut filter, dry_run } = arguments;
+    let MoveArguments { scope, to_queue, filter, dry_run } = arguments;
     ensure!(!scope.all_queues, "--all-queues cannot be used with `dwell move`; name a queue");
     let mut invocation = Invocation {
         verb: Verb::Move,
@@ -239,10 +236,6 @@ pub async fn move_messages(global: &GlobalArguments, arguments: MoveArguments) -
         selectors: filter.words(&scope, global.zone())?,
         options: vec!["--to-queue".to_owned(), to_queue.clone()],
     };
-    if scope.message_id.is_some() {
-        // Like a handle, an ID names a message in any state.
-        filter.states = MessageState::VALUES.iter().map(|state| state.value).collect();
-    }
     let selection = match filter.selection(&scope, global.zone())? {
         Some(selection) => selection,
         None => {
@@ -257,7 +250,11 @@ pub async fn move_messages(global: &GlobalArguments, arguments: MoveArguments) -
     if !dry_run {
         check_complete(&last, &invocation)?;
     }
-    let advice = if filter.states.is_empty() { "; to move failed messages, use --state failed" } else { "" };
+    let advice = match scope.message_id {
+        Some(_) => "; to move a failed message, give its sequence number",
+        None if filter.states.is_empty() => "; to move failed messages, use --state failed",
+        None => "",
+    };
     ensure!(last.matched > 0, "no message in {} matches{advice}", scope.place());
     Ok(())
 }
@@ -421,7 +418,7 @@ mod tests {
         assert_eq!(parse("q 7 8").unwrap(), Selector::Named(Target::sequences("q", [7, 8])));
         assert_eq!(parse("default/q/7 --revoke").unwrap(), Selector::Named(Target::sequences("q", [7]).revoke()));
         assert_eq!(parse("q --message-id m").unwrap(), Selector::Named(Target::message_id("q", "m")));
-        let filter = Filter::new().state(MessageState::Ready).header("k", "v").due_before_ms(9);
+        let filter = Filter::new().state(dwell_client::MessageState::Ready).header("k", "v").due_before_ms(9);
         let selection = Selection::matching("q", filter);
         assert_eq!(parse("q --state ready --header k=v --due-before 9").unwrap(), Selector::Matching(selection));
         assert_eq!(parse("q --all --revoke").unwrap(), Selector::Matching(Selection::all("q").revoke()));
