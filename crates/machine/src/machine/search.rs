@@ -73,6 +73,8 @@ pub struct SearchMatch {
     pub state: MessageState,
     /// The bytes that the message adds to its queue's size.
     pub bytes: u64,
+    /// Whether the message belongs to a group.
+    pub has_group: bool,
     /// The message with the start of its body, if it is among the first matches.
     pub view: Option<MessageView>,
 }
@@ -343,6 +345,7 @@ impl Search {
         let source = &machine.state.queues[candidate.at.queue];
         let sequence = found.position.sequence;
         let bytes = found.ticket.size();
+        let has_group = found.ticket.group != 0;
         let version = if candidate.version == 0 { sequence } else { candidate.version };
         let mut copies = Vec::new();
         for (queue, entry) in self.shown_in(machine, store, source, found, bytes_read)? {
@@ -357,7 +360,7 @@ impl Search {
             };
             self.counted.insert(version, mark);
             let view = self.preview(|| machine.entry_view(store, queue, entry, true))?;
-            copies.push(SearchMatch { queue: queue.name.clone(), sequence, state, bytes, view });
+            copies.push(SearchMatch { queue: queue.name.clone(), sequence, state, bytes, has_group, view });
         }
         Ok(copies)
     }

@@ -63,6 +63,24 @@ async fn one_call_finds_and_one_call_recalls_the_matches_in_all_queues_and_state
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_reschedule_in_all_queues_keeps_the_order_of_a_group() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    client.declare("q", v1::QueueSettings::default()).await;
+    let member = |(body, hours): (&'static str, i64)| {
+        let timing = delayed("q", hours * HOUR_MS).timing;
+        v1::PublishMessage { group: "g".into(), timing, ..with_id(message("q", body), body) }
+    };
+    client.publish(Vec::from([("c3", 3), ("c2", 2), ("c1", 1)].map(member))).await.unwrap();
+
+    let selection = Some(v1::Selection { all_queues: true, filter: prefix("c"), ..Default::default() });
+    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)) });
+    let progress = last(client.inventory.reschedule_matching(v1::RescheduleMatchingRequest { selection, time }).await);
+    let v1::MutationProgress { done, matched, mutated, unchanged, .. } = progress.await;
+    assert_eq!((done, matched, mutated, unchanged), (true, 3, 3, 0));
+    assert_eq!(bodies_of(&client.receive("q", 3).await), [b"c1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_dead_letter_is_retried_by_id_or_by_handle() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let dead_letter = Some(v1::DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });

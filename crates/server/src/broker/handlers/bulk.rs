@@ -2,7 +2,7 @@
 //!
 //! For one queue, each command scans a part of it. For all queues, a search finds the messages, and each command names
 //! some of them. The command checks the filter again, because a message may have changed in between. A search also
-//! finishes a scan during which messages have moved.
+//! finishes a scan during which messages have moved, and a scan precedes it where groups must stay in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -118,6 +118,7 @@ impl BulkMutator {
             dry_run: dry_run.then(DryRun::default),
             progress: v1::MutationProgress::default(),
             unchanged: 0,
+            scanned: BTreeSet::new(),
             responses,
         };
         self.executor.group().spawn_serving(on_behalf_of(fairness_key(), async move {
@@ -210,6 +211,8 @@ struct Run {
     progress: v1::MutationProgress,
     /// The sum for `progress.unchanged`, which can be negative until a scan ends.
     unchanged: i64,
+    /// The queues that have been scanned.
+    scanned: BTreeSet<String>,
     responses: mpsc::Sender<Result<v1::MutationProgress, Status>>,
 }
 
@@ -224,6 +227,7 @@ impl Run {
         // A search reads every record anyway, so a scan that does too can stop. But only a scan keeps groups in order.
         let is_reschedule = matches!(self.action, Action::Mutate(Mutation::Reschedule(_)));
         let yields_to_search = self.filter.has_content_condition() && !is_reschedule;
+        self.scanned.insert(queue.to_owned());
         let mut cursor = Bytes::new();
         loop {
             let examined_before = self.progress.examined;
@@ -299,7 +303,12 @@ impl Run {
             self.progress.queues_denied = searcher.denied.count;
             self.progress.examined = examined_before + searcher.search.examined();
             let mut by_queue = BTreeMap::<String, Vec<u64>>::new();
-            matches.into_iter().for_each(|found| by_queue.entry(found.queue).or_default().push(found.sequence));
+            for found in matches {
+                if found.has_group {
+                    self.reschedule_in_order(&found.queue).await?;
+                }
+                by_queue.entry(found.queue).or_default().push(found.sequence);
+            }
             for (queue, sequences) in by_queue {
                 unaccounted += self.on_listed(&queue, ascending(sequences)).await?;
             }
@@ -310,6 +319,22 @@ impl Run {
             self.report().await?;
         }
         Ok(())
+    }
+
+    /// Reschedules the matches in a queue by a scan, once, because a search does not find a group's members in order.
+    async fn reschedule_in_order(&mut self, queue: &str) -> Result<(), Stop> {
+        let Action::Mutate(Mutation::Reschedule(to)) = self.action else { return Ok(()) };
+        if self.dry_run.is_some() || !self.scanned.insert(queue.to_owned()) {
+            return Ok(());
+        }
+        let still_matches = self.filter.matches_due_time(to.due_ms(self.mutator.clock.now_ms()));
+        // The search will count the skipped messages, and may take the changed ones for unchanged.
+        let keep_changes = |counts: &mut BulkCounts| {
+            counts.skipped = Default::default();
+            counts.holding_queues.clear();
+            counts.unchanged = if still_matches { -counts.mutated.cast_signed() } else { 0 };
+        };
+        self.run_batches(queue, self.filter.clone(), keep_changes).await
     }
 
     async fn on_handles(&mut self, by_queue: BTreeMap<String, Vec<u64>>) -> Result<(), Stop> {
@@ -326,17 +351,27 @@ impl Run {
     async fn on_listed(&mut self, queue: &str, sequences: Vec<u64>) -> Result<u64, Stop> {
         let accounted = |run: &Run| run.progress.matched.cast_signed() + run.unchanged;
         let expected = accounted(self) + sequences.len() as i64;
-        let filter = Filter { sequences, ..self.filter.clone() };
+        self.run_batches(queue, Filter { sequences, ..self.filter.clone() }, |_| {}).await?;
+        Ok(u64::try_from(expected - accounted(self)).unwrap_or(0))
+    }
+
+    /// Runs all batches for a filter in one of several queues. `adjust` can change their counts before they are added.
+    async fn run_batches(&mut self, queue: &str, filter: Filter, adjust: impl Fn(&mut BulkCounts)) -> Result<(), Stop> {
         let mut next = Some(Bytes::new());
         while let Some(cursor) = next {
             next = match self.run_batch(queue, filter.clone(), cursor).await? {
                 // The deletion of one queue must not keep the messages of the others from being processed.
                 Err(RequestError::Refused(Refusal::QueueNotFound { queue: missing })) if missing == queue => None,
-                reply => self.add(queue, reply?, false)?.next,
+                mut reply => {
+                    if let Ok(Reply::MutatedMatching { counts, .. }) = &mut reply {
+                        adjust(counts);
+                    }
+                    self.add(queue, reply?, false)?.next
+                }
             };
             self.report().await?;
         }
-        Ok(u64::try_from(expected - accounted(self)).unwrap_or(0))
+        Ok(())
     }
 
     /// Commits or counts one batch, unless the client has gone.
