@@ -244,7 +244,8 @@ async fn a_dry_run_counts_matches_without_changing_them() {
     let counted = progress_of(stream).await;
     assert!(counted.len() >= 2 && counted.is_sorted_by_key(|step| step.examined), "{counted:?}");
     let counted = counted.last().unwrap().clone();
-    let expected = v1::MutationProgress { examined: 3004, leased: 1, done: true, matched: 3, ..Default::default() };
+    let expected =
+        v1::MutationProgress { examined: 3004, leased: 1, skipped: 1, done: true, matched: 3, ..Default::default() };
     assert_eq!(counted, expected);
     let after = client.describe("q").await;
     assert_eq!((after.counts, after.totals), (before.counts, before.totals));
