@@ -56,6 +56,7 @@ optional_fields! {
         ttl_from: String,
         zero_ttl: bool,
         expires_at: String,
+        was_received: bool,
         dedupe_id: String,
         unique: bool,
         on_conflict: String,
@@ -129,6 +130,7 @@ fn timing(line: &Line) -> Result<v1::Timing, LineError> {
         ttl_from_ms: line.ttl_from.as_deref().map(|at| time_ms("ttl_from", at)).transpose()?,
         zero_ttl: line.zero_ttl.unwrap_or_default(),
         expires_at_ms: line.expires_at.as_deref().map(|at| time_ms("expires_at", at)).transpose()?,
+        was_received: line.was_received.unwrap_or_default(),
         ..Default::default()
     })
 }
@@ -190,6 +192,7 @@ pub fn write(output: &mut impl Write, publish: v1::PublishMessage, due_at_ms: i6
         ttl_from: timing.ttl_from_ms.map(format_time),
         zero_ttl: present(timing.zero_ttl),
         expires_at: timing.expires_at_ms.map(format_time),
+        was_received: present(timing.was_received),
         dedupe_id: present(publish.dedupe_id),
         unique: present(publish.unique),
         on_conflict: publish.on_conflict.and_then(|rule| name_of::<v1::ConflictAction>(rule.action)),
@@ -238,6 +241,16 @@ mod tests {
         );
         let mut written = Vec::new();
         write(&mut written, parse(line.as_bytes()).unwrap(), 1_800_000_000_000).unwrap();
+        assert_eq!(String::from_utf8(written).unwrap(), format!("{line}\n"));
+    }
+
+    #[test]
+    fn a_line_says_that_a_handler_received_the_job() {
+        let line = r#"{"due_at":"2027-01-15T08:00:00.000Z","body":"a","was_received":true}"#;
+        let publish = parse(line.as_bytes()).unwrap();
+        assert!(publish.timing.as_ref().unwrap().was_received);
+        let mut written = Vec::new();
+        write(&mut written, publish, 1_800_000_000_000).unwrap();
         assert_eq!(String::from_utf8(written).unwrap(), format!("{line}\n"));
     }
 

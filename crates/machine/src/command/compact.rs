@@ -166,6 +166,7 @@ impl PublishMessage {
             user,
             ttl_from_ms,
             was_held,
+            was_received,
         } = self;
         is_same(message_id, &other.content.message_id)
             && (*priority, *delay_ms, *due_at_ms) == (other.priority, other.delay_ms, other.due_at_ms)
@@ -174,6 +175,7 @@ impl PublishMessage {
             && (*unique, *independent) == (other.unique, other.independent)
             && (*from_x_delay, *zero_ttl) == (other.from_x_delay, other.zero_ttl)
             && (*ttl_from_ms, *was_held) == (other.ttl_from_ms, other.was_held)
+            && *was_received == other.was_received
             && *on_conflict == other.on_conflict
             && *recall_pattern == other.recall_pattern
             && is_same(routing_key, &other.routing_key)
@@ -338,6 +340,7 @@ mod tests {
         let mut all = vec![message("q", "1"), message("q", ""), message("r", "3"), message("r", "3")];
         all[2].unique = true;
         written(of(all));
+        written(of(vec![message("q", "1"), PublishMessage { was_received: true, ..message("q", "2") }]));
         written(of(Vec::new()));
     }
 

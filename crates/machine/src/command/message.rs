@@ -114,6 +114,9 @@ pub struct PublishMessage {
     /// Whether a delayed exchange retains the message if it is already due and has no route.
     #[prost(bool, tag = "29")]
     pub was_held: bool,
+    /// Whether a handler received the job before it was exported.
+    #[prost(bool, tag = "30")]
+    pub was_received: bool,
 }
 
 /// The handling of a publish whose message ID is already in the queue.

@@ -30,6 +30,8 @@ pub struct Exported {
     pub omission: Option<Omission>,
     /// The time from which its own or the queue's TTL counts, or 0 if no TTL decides when it expires.
     pub ttl_from_ms: u64,
+    /// Whether a handler has received the job, or a message whose place it will take.
+    pub was_received: bool,
     /// Whether the deduplication ID lasts as long as the message.
     pub is_unique: bool,
     /// Whether the exported queue is a holding queue that has yet to route the message.
@@ -84,6 +86,7 @@ impl Exported {
             unique: self.is_unique,
             on_conflict: self.on_conflict,
             was_held: self.awaits_routing,
+            was_received: self.was_received,
             ..PublishMessage::default()
         }
     }
@@ -235,14 +238,17 @@ impl Scan<'_> {
             // The due time already includes the delay.
             held::mark_delay_applied(&mut view.record.content);
         }
-        let due_ms = if awaits_routing {
-            Some(view.due_at_ms)
+        let predicted = if awaits_routing {
+            Some(found.clone())
         } else {
-            self.outlook.due_ms(store, &found, &record, &mut self.bytes_read)?
+            self.outlook.predict(store, &found, &record, &mut self.bytes_read)?
         };
-        view.due_at_ms = due_ms.unwrap_or(view.due_at_ms);
+        if let Some(predicted) = predicted.as_ref().filter(|_| !awaits_routing) {
+            view.due_at_ms = predicted.position.due_at_ms;
+        }
         let is_late = (1..=view.due_at_ms.max(machine.now_ms())).contains(&record.published_expiry_ms);
-        let omission = if due_ms.is_none() { Some(Omission::Superseded) } else { is_late.then_some(Omission::Expired) };
+        let omission =
+            if predicted.is_none() { Some(Omission::Superseded) } else { is_late.then_some(Omission::Expired) };
         let ttl_from_ms = match view.state {
             _ if awaits_routing => 0,
             MessageState::Scheduled if is_held || view.due_at_ms != found.position.due_at_ms => {
@@ -259,6 +265,7 @@ impl Scan<'_> {
         Ok(Some(Exported {
             omission,
             ttl_from_ms,
+            was_received: self.outlook.was_received(predicted.as_ref().unwrap_or(&found)),
             is_unique: ticket.dedupe == i32::from(DedupeKind::Unique) && !view.record.dedupe_id.is_empty(),
             awaits_routing,
             on_conflict: record.on_conflict_in(at.queue).filter(|_| awaits_routing),

@@ -221,8 +221,8 @@ pub(crate) struct Ticket {
     /// The time of the first publish that has changed the due time since the last delivery, or 0 if there is none.
     #[prost(uint64, tag = "30")]
     pub debounced_since_ms: u64,
-    /// Whether a handler received the job before its current series of attempts: in another queue, before a retry, or
-    /// as a message that this one replaced.
+    /// Whether a handler received the job before its current series of attempts: in another queue, before a retry or
+    /// an export, or as a message that this one replaced.
     #[prost(bool, tag = "34")]
     pub received_earlier: bool,
     /// See [`MessageRecord::is_dead_letter_in`].

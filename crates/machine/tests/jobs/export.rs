@@ -1,9 +1,10 @@
 //! A queue that is exported and imported behaves like the original.
 
+use dwell_machine::MutationOutcome::{Done, RetryCancelled};
 use dwell_machine::*;
 
-use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, replacing};
-use crate::jobs::held::{delayed, later};
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, dead_letters_to, declare, job, keyed, named, replacing};
+use crate::jobs::held::{HOLDING, delayed, later};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -178,4 +179,60 @@ fn a_delayed_exchange_retains_an_imported_message_that_is_due_and_has_no_route()
     };
     copy.apply(Command::Bind(binding));
     assert_eq!(runs(copy).len(), 1);
+}
+
+#[test]
+fn an_imported_job_is_recalled_as_done_only_if_no_handler_received_it() {
+    let received = ["leased", "backoff", "snoozed", "failed"];
+    let mut source = Node::plain();
+    source.publish(received.map(named));
+    source.receive(4);
+    source.fail(1, HOUR_MS);
+    source.snooze(2, HOUR_MS);
+    source.reject(3);
+    source.publish([named("new")]);
+    for mut copy in [copy_of(&source), copy_of(&copy_of(&source))] {
+        for id in received {
+            assert_eq!(copy.recall(id), [RetryCancelled], "{id}");
+        }
+        assert_eq!(copy.recall("new"), [Done]);
+    }
+}
+
+#[test]
+fn an_imported_dead_letter_counts_as_received_even_in_a_holding_queue() {
+    let mut source = Node::new(dead_letters_to("dead"));
+    source.apply(declare("dead", QueueSettings::default()));
+    source.publish([named("a")]);
+    source.receive(1);
+    source.reject(0);
+    let message = PublishMessage { due_at_ms: 0, ..export(&source, "dead")[0].to_publish(QUEUE) };
+    let mut holder = delayed(ExchangeKind::Direct, &[QUEUE]);
+    holder.publish([later(message, MINUTE_MS)]);
+    assert_eq!(copy_of(&holder).recall("a"), [RetryCancelled]);
+
+    // The message is imported before or after its due time, and recalled before or after routing.
+    for (import_ms, recall_ms) in [(0, 0), (0, HOUR_MS), (HOUR_MS, HOUR_MS)] {
+        let mut copy = delayed(ExchangeKind::Direct, &[QUEUE]);
+        copy.run_until(import_ms);
+        copy.publish([export(&holder, HOLDING)[0].to_publish(HOLDING)]);
+        copy.run_until(recall_ms);
+        assert_eq!(copy.recall("a"), [RetryCancelled], "imported at {import_ms}, recalled at {recall_ms}");
+    }
+}
+
+#[test]
+fn a_message_that_is_imported_in_place_of_a_received_one_counts_as_received() {
+    let mut source = Node::plain();
+    source.publish([replacing("leased", 0)]);
+    source.receive(1);
+    source.publish([replacing("successor", 0)]);
+    assert_eq!(copy_of(&source).recall("key"), [RetryCancelled]);
+
+    let mut source = delayed(ExchangeKind::Direct, &[QUEUE]);
+    source.publish([replacing("backoff", 0)]);
+    source.receive(1);
+    source.fail(0, HOUR_MS);
+    source.publish([later(replacing("held", 0), MINUTE_MS)]);
+    assert_eq!(copy_of(&source).recall("key"), [RetryCancelled]);
 }

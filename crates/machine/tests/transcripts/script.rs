@@ -319,6 +319,7 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         zero_ttl: words.flag("zero_ttl"),
         ttl_from_ms: 0,
         was_held: false,
+        was_received: false,
         from_x_delay: false,
         on_conflict: None,
         recall_pattern: None,

@@ -94,6 +94,7 @@ async fn a_round_trip_keeps_content_options_and_routing() {
         "headers": { "x-delay": "-7200000" }, "header_types": { "x-delay": "integer" }, "properties": "EAAC",
         "correlation_id": "c", "reply_to": "r", "priority": 3, "group": "g", "ttl": "60000ms",
         "expires_at": in_hours(9), "dedupe_id": "d", "unique": true, "exchange": "later", "routing_key": "other",
+        "was_received": true,
     });
     node.import("q", std::slice::from_ref(&message)).await.unwrap();
     let mut exported = message.clone();

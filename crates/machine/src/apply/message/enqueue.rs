@@ -90,7 +90,7 @@ impl Draft {
             routes_due: false,
             on_conflict: message.on_conflict,
             lease_lost: false,
-            received_earlier: false,
+            received_earlier: message.was_received,
         }
     }
 

@@ -52,15 +52,15 @@ impl<'a> Outlook<'a> {
         Outlook { state, queue, patterns: RecallPatterns::default(), has_pending_conflicts }
     }
 
-    /// Returns the time at which a message of the queue, or one that is held for it, will be due. Returns `None` if
-    /// another message with its ID will take its place.
-    pub fn due_ms(
+    /// Returns a message of the queue, or one that is held for it, as the pending conflicts will leave it. Returns `None`
+    /// if another message with its ID will take its place.
+    pub fn predict(
         &mut self,
         store: &impl StoreRead,
         found: &Located,
         row: &MessageRecord,
         bytes_read: &mut u64,
-    ) -> StoreResult<Option<u64>> {
+    ) -> StoreResult<Option<Located>> {
         let sequence = found.position.sequence;
         let is_superseded = match found.state {
             _ if row.content.message_id.is_empty() => false,
@@ -77,7 +77,15 @@ impl<'a> Outlook<'a> {
                 found.ticket.routes_due && self.arrival(row, row.version_or(sequence)).has_finished_newer(store)?
             }
         };
-        Ok((!is_superseded).then_some(found.position.due_at_ms))
+        Ok((!is_superseded).then(|| found.clone()))
+    }
+
+    /// Returns whether a handler has received a message, or the leased one that it succeeds.
+    pub fn was_received(&self, found: &Located) -> bool {
+        // A ticket counts a delivery only when its lease ends.
+        found.state == MessageState::Leased
+            || found.ticket.was_received()
+            || self.queue.leases.is_successor(found.position.sequence)
     }
 
     fn arrival<'r>(&self, row: &'r MessageRecord, version: u64) -> Arrival<'r>
@@ -111,14 +119,14 @@ impl<'a> Outlook<'a> {
         found.ticket.is_expired(found.position.due_at_ms.max(self.state.clock.now_ms()))
     }
 
-    /// Returns the due time of a scheduled message, if it remains after all held messages with its ID have arrived.
+    /// Returns a scheduled message as it is after all held messages with its ID have arrived, if it remains.
     fn after_routing(
         &mut self,
         store: &impl StoreRead,
         found: &Located,
         row: &MessageRecord,
         bytes_read: &mut u64,
-    ) -> StoreResult<Option<u64>> {
+    ) -> StoreResult<Option<Located>> {
         let page = self.state.contents(self.queue.id).with_id(store, &row.content.message_id, 0)?;
         *bytes_read += page.bytes_read;
         let mut present = Vec::new();
@@ -146,7 +154,7 @@ impl<'a> Outlook<'a> {
         }
         let is_asked = |it: &&Version| it.found.position.sequence == found.position.sequence;
         if !present.iter().chain(&arriving).any(|it| is_asked(&it)) {
-            return Ok(Some(found.position.due_at_ms));
+            return Ok(Some(found.clone()));
         }
         arriving.sort_by_key(|it| it.found.position);
         for new in arriving {
@@ -157,7 +165,7 @@ impl<'a> Outlook<'a> {
                 self.arrive(store, &mut present, new)?;
             }
         }
-        Ok(present.iter().find(is_asked).map(Version::due_ms))
+        Ok(present.iter().find(is_asked).map(|it| it.found.clone()))
     }
 
     /// Applies the conflict rules to a held message that arrives at its due time.
@@ -179,11 +187,9 @@ impl<'a> Outlook<'a> {
         match (action_of(&new), present.iter_mut().rfind(|it| is_older(it))) {
             (None, _) => {
                 let gives_way = |it: &mut Version| {
-                    let sequence = it.found.position.sequence;
-                    arrival.is_kept_by(sequence, &it.row)
+                    arrival.is_kept_by(it.found.position.sequence, &it.row)
                         && it.waits_beyond(at_ms)
-                        && !it.found.ticket.was_received()
-                        && !self.queue.leases.is_successor(sequence)
+                        && !self.was_received(&it.found)
                 };
                 for newer in present.extract_if(.., gives_way) {
                     if action_of(&newer) == Some(ConflictAction::ReplaceDueTime) {
@@ -201,7 +207,9 @@ impl<'a> Outlook<'a> {
                 if action == ConflictAction::ReplaceBody {
                     new.found.position.due_at_ms = old.due_ms();
                 }
-                present.retain(|it| !is_older(it));
+                for replaced in present.extract_if(.., |it| is_older(it)) {
+                    new.found.ticket.received_earlier |= self.was_received(&replaced.found);
+                }
             }
         }
         present.push(new);

@@ -137,3 +137,14 @@ fn an_import_that_restarts_a_ttl_is_detected() {
     };
     assert_detects(imports::check, trace, each_step(restart));
 }
+
+#[test]
+fn an_import_that_forgets_a_delivery_is_detected() {
+    let trace = run(&[Op::Publish(job(A, 0)), Op::Receive(A), Op::Transfer(A)]);
+    let forget = |step: &mut Step| {
+        if let Event::Transferred { recalls, .. } = &mut step.event {
+            recalls[0].1 = MutationOutcome::Done;
+        }
+    };
+    assert_detects(imports::check, trace, each_step(forget));
+}

@@ -101,6 +101,8 @@ pub enum Event {
     Transferred {
         original: Vec<Run>,
         imported: Vec<Run>,
+        /// For each imported message, the answer to an immediate recall in the original and in the import.
+        recalls: Vec<(MutationOutcome, MutationOutcome)>,
     },
     /// Any other command, or a refusal. The text only explains violations.
     Other(String),

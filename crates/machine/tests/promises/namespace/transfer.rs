@@ -22,15 +22,25 @@ pub fn compare(broker: &Broker, queue: Name) -> Option<Event> {
     let settings = QueueSettings { messages_max: 0, ..broker.machine.queue(queue)?.settings };
     let mut imported = Node::open(MemoryStore::default(), broker.now_ms);
     imported.apply(Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() }));
+    let mut sequences = Vec::new();
     for exported in export(broker, queue) {
-        imported.apply(Command::Publish(Publish { messages: vec![exported.to_publish(queue)], producer: None }));
+        let publish = Publish { messages: vec![exported.to_publish(queue)], producer: None };
+        let Reply::Published { results, .. } = imported.apply(Command::Publish(publish)) else { unreachable!() };
+        let sequence = match &results[0] {
+            PublishResult::Stored { sequence } => *sequence,
+            PublishResult::Routed(copies) => copies[0].sequence,
+            result => panic!("{result:?}"),
+        };
+        sequences.push((exported.view.sequence, sequence));
     }
     // An export treats leased messages as if their workers had returned them.
     let mut original = Node::open(broker.store.clone(), broker.now_ms);
     let leases = broker.handlers.iter().filter(|it| it.queue == queue).map(|it| it.lease).collect();
     let nack = Nack { queue: queue.into(), leases, immediate: true, skip_attempt_count: true, ..Nack::default() };
     original.apply(Command::Nack(nack));
-    Some(Event::Transferred { original: original.work(queue), imported: imported.work(queue) })
+    let recalls =
+        sequences.iter().map(|&(old, new)| (original.recall(queue, old), imported.recall(queue, new))).collect();
+    Some(Event::Transferred { original: original.work(queue), imported: imported.work(queue), recalls })
 }
 
 fn export(broker: &Broker, queue: Name) -> Vec<Exported> {
@@ -60,6 +70,15 @@ impl Node {
         let reply = self.machine.apply(&mut self.store, self.now_ms, vec![command]).unwrap().replies.remove(0);
         assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
         reply
+    }
+
+    /// Returns what a recall would answer, without changing the node.
+    fn recall(&self, queue: Name, sequence: u64) -> MutationOutcome {
+        let mutation = Some(Mutation::Recall(Recall {}));
+        let recall = Mutate { queue: queue.into(), sequences: vec![sequence], mutation, ..Mutate::default() };
+        let reply = Node::open(self.store.clone(), self.now_ms).apply(Command::Mutate(recall));
+        let Reply::Mutated { outcomes, .. } = reply else { unreachable!() };
+        outcomes[0].1
     }
 
     /// Acknowledges each message as soon as it is ready, for longer than any delay.

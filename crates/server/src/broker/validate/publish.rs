@@ -125,6 +125,7 @@ pub(super) fn publish_message(
         zero_ttl: timing.zero_ttl,
         ttl_from_ms: optional_time("timing.ttl_from_ms", timing.ttl_from_ms, now_ms)?,
         was_held: timing.was_held,
+        was_received: timing.was_received,
         // An explicit delay of 0 overrides the queue's default delay.
         immediate: timing.visible == Some(Visible::DelayMs(0)),
         on_conflict: None,

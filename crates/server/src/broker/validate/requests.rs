@@ -239,6 +239,7 @@ fn message() -> v1::PublishMessage {
         expires_at_ms: Some(SOON_MS),
         ttl_from_ms: None,
         was_held: false,
+        was_received: false,
     };
     v1::PublishMessage {
         routing_key: "q".to_owned(),

@@ -57,6 +57,7 @@ fn timing(publish: &PublishMessage) -> v1::Timing {
         zero_ttl: publish.zero_ttl,
         expires_at_ms: nonzero(publish.expires_at_ms),
         was_held: publish.was_held,
+        was_received: publish.was_received,
         from_x_delay: false,
     }
 }

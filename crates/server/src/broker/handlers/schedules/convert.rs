@@ -123,6 +123,7 @@ fn timing_to_proto(message: &PublishMessage) -> v1::Timing {
         expires_at_ms: optional(message.expires_at_ms),
         ttl_from_ms: optional(message.ttl_from_ms),
         was_held: message.was_held,
+        was_received: message.was_received,
     }
 }
 
@@ -182,6 +183,7 @@ mod tests {
                     expires_at_ms: None,
                     ttl_from_ms: None,
                     was_held: true,
+                    was_received: true,
                 }),
                 exchange: "e".into(),
                 mandatory: true,
