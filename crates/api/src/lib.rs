@@ -11,6 +11,8 @@
 pub mod reserved_headers;
 pub mod reserved_names;
 
+pub mod delay_headers;
+
 mod payload;
 
 mod operation;

@@ -33,8 +33,12 @@ const REPLIES: [&str; 9] = [
 
 /// Returns whether `name` starts with `x-dwell-`, or a variant with uppercase or underscores.
 pub fn is_extension(name: &str) -> bool {
-    let normalized = name.bytes().map(|byte| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() });
-    normalized.take(EXTENSION_PREFIX.len()).eq(EXTENSION_PREFIX.bytes())
+    normalized(name).take(EXTENSION_PREFIX.len()).eq(EXTENSION_PREFIX.bytes())
+}
+
+/// Returns the bytes of `name` in lowercase, with hyphens for underscores.
+pub(crate) fn normalized(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().map(|byte| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() })
 }
 
 /// Returns whether a message header has Dwell's prefix but no meaning, as when it is misspelled.

@@ -1,5 +1,6 @@
 //! A row of the outbox, and the operation that it requests.
 
+use dwell_api::delay_headers::{self, Unsatisfied};
 use dwell_client::{ConflictAction, NewTime, PublishMessage, SequencedRequest, Target};
 use dwell_proto::enums::ApiEnum as _;
 use dwell_proto::v1;
@@ -51,6 +52,11 @@ pub(crate) enum Invalid {
     NoTime,
     #[error("`headers` must be a JSON object")]
     Headers,
+    #[error(
+        "the header `{name}` (got {value:?}) asks for a longer wait than the row's `delay` of {delay_ms} ms; raise \
+         `delay`, or remove the header"
+    )]
+    DelayHeader { name: String, value: String, delay_ms: i64 },
     #[error("`priority` must be 0 to 255 (got {0})")]
     Priority(i32),
     #[error("`on_conflict` must be keep, replace, replace_body or replace_due_time")]
@@ -67,6 +73,8 @@ pub(crate) struct Row {
     pub routing_key: String,
     pub message: v1::Message,
     pub due: Option<Due>,
+    /// The length of the delay, if `due` is the end of one.
+    pub delay_ms: i64,
     pub group: String,
     pub dedupe_id: String,
     pub on_conflict: Option<ConflictAction>,
@@ -98,6 +106,7 @@ impl Row {
                 ..Default::default()
             },
             due: delayed_until.or(due_at),
+            delay_ms: columns.try_get::<_, Option<f64>>(17)?.map_or(0, |delay_ms| round_up(delay_ms.round())),
             group: text(13)?,
             dedupe_id: text(14)?,
             on_conflict: on_conflict.flatten(),
@@ -119,7 +128,7 @@ impl Row {
             "publish" => match (&self.queue, self.exchange.as_deref(), self.routing_key.as_str()) {
                 // The default exchange would make all queues one destination, which waits or is forbidden as a whole.
                 (_, Some(""), _) => Err(Invalid::Destination),
-                (Some(_), None, "") | (None, Some(_), _) => Ok(Action::Publish),
+                (Some(_), None, "") | (None, Some(_), _) => self.check_delay_headers().map(|()| Action::Publish),
                 _ => Err(Invalid::Destination),
             },
             "recall" | "reschedule" if self.queue.is_none() || self.message.message_id.is_empty() => {
@@ -128,6 +137,19 @@ impl Row {
             "recall" => Ok(Action::Recall),
             "reschedule" => self.due.map(Action::Reschedule).ok_or(Invalid::NoTime),
             _ => Err(Invalid::Action),
+        }
+    }
+
+    /// Compares the delay with the delay headers. Dwell cannot, because it receives the delay as a due time.
+    fn check_delay_headers(&self) -> Result<(), Invalid> {
+        let Some(Due::AfterDelay(end_ms)) = self.due else { return Ok(()) };
+        let delay_ms = self.delay_ms.max(0);
+        let start_ms = u64::try_from(end_ms - delay_ms).unwrap_or(0);
+        match delay_headers::unsatisfied(&self.message, Some(v1::timing::Visible::DelayMs(delay_ms)), start_ms) {
+            Some(Unsatisfied { name, value, .. }) => {
+                Err(Invalid::DelayHeader { name: name.to_owned(), value: format!("{value:.64}"), delay_ms })
+            }
+            None => Ok(()),
         }
     }
 
@@ -192,4 +214,26 @@ impl Row {
 
 fn round_up(time_ms: f64) -> i64 {
     time_ms.clamp(-TIME_MS_MAX, TIME_MS_MAX).ceil() as i64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_of_a_row_must_satisfy_its_delay_headers() {
+        const CREATED_AT_MS: i64 = 1_800_000_000_000;
+        for (name, value) in [("x-delay", 500), ("X-Delay", 500), ("x-dwell-due-at", CREATED_AT_MS + 500)] {
+            let action = |delay_ms| {
+                let headers = [(name.to_owned(), value.to_string())].into();
+                let message = v1::Message { headers, ..Default::default() };
+                let due = Some(Due::AfterDelay(CREATED_AT_MS + delay_ms));
+                Row { queue: Some("q".into()), message, due, delay_ms, ..Row::default() }.parse_action("publish")
+            };
+            for delay_ms in [-1, 0, 499] {
+                assert!(matches!(action(delay_ms), Err(Invalid::DelayHeader { .. })), "{name}: {delay_ms}");
+            }
+            assert!(matches!(action(500), Ok(Action::Publish)), "{name}");
+        }
+    }
 }

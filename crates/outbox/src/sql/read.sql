@@ -20,7 +20,8 @@ LEFT JOIN LATERAL (
             ARRAY(SELECT unnest(ARRAY[key, value]) FROM jsonb_each_text(headers) WHERE value IS NOT NULL)
         END,
         content_type, priority, group_key, dedupe_id, on_conflict,
-        1000 * date_part('epoch', ttl)
+        1000 * date_part('epoch', ttl),
+        1000 * date_part('epoch', delay)
     WHERE bytes <= 32 << 20
 ) AS content ON true
 WHERE bytes_before < 8 << 20

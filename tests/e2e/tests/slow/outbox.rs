@@ -286,13 +286,17 @@ async fn a_row_with_a_delay_header_is_never_delivered_early() {
     fixture.sql(
         r#"INSERT INTO dwell.outbox (queue, message_id, delay, headers) VALUES
         ('q', 'early', NULL, '{"x-delay": 3600000}'),
+        ('q', 'short', '1 second', '{"x-delay": 3600000}'),
         ('q', 'misspelled', NULL, '{"x-dwell-dealy": 3600000}'),
         ('q', 'delayed', '1 hour', '{"x-delay": 3600000}'),
         ('q', 'republished', NULL, '{"x-delay": -3600000}')"#,
     );
     fixture.drain().await;
-    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed ORDER BY id"), ["early", "misspelled"]);
-    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%`delay`%'"), ["early"]);
+    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed ORDER BY id"), ["early", "short", "misspelled"]);
+    assert_eq!(
+        fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%`delay`%' ORDER BY id"),
+        ["early", "short"]
+    );
     let counts = fixture.client.queue_counts("q").await.unwrap();
     assert_eq!((counts.scheduled, counts.ready), (1, 1));
 }
