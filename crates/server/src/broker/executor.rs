@@ -5,7 +5,7 @@ use std::time::Duration;
 use dwell_consensus::group::{Consistency, Group, ReadError};
 use dwell_consensus::proposer::{Batching, FairnessKey, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
-use dwell_machine::{Command, Inspector, Machine, Problem, ProducerView, Refusal, Reply};
+use dwell_machine::{Command, Inspector, Machine, ProducerView, Refusal, Reply};
 use dwell_pools::Share;
 use dwell_proto::SEQUENCE_USED;
 use dwell_proto::v1::ErrorReason;
@@ -79,9 +79,9 @@ impl Executor {
     }
 
     /// Runs `inspect_with` on the local state machine, and returns a warning for each configuration problem found.
-    pub async fn warnings(
+    pub async fn warnings<P: ToString + Send + 'static>(
         &self,
-        inspect_with: impl FnOnce(&Machine, &mut Inspector<'_>) -> Option<Vec<Problem>> + Send + 'static,
+        inspect_with: impl FnOnce(&Machine, &mut Inspector<'_>) -> Option<Vec<P>> + Send + 'static,
     ) -> Result<Vec<String>, RequestError> {
         let problems = self
             .read_permit(Consistency::Stale)
@@ -223,7 +223,7 @@ impl ReadPermit<'_> {
 }
 
 /// Pairs each item in `views` with the configuration warnings that `inspect_with` reports for it.
-pub fn inspected<V>(views: Vec<V>, mut inspect_with: impl FnMut(&V) -> Vec<Problem>) -> Vec<(V, Vec<String>)> {
+pub fn inspected<V, P: ToString>(views: Vec<V>, mut inspect_with: impl FnMut(&V) -> Vec<P>) -> Vec<(V, Vec<String>)> {
     let inspect = |view| {
         let problems = texts(inspect_with(&view));
         (view, problems)
@@ -232,7 +232,7 @@ pub fn inspected<V>(views: Vec<V>, mut inspect_with: impl FnMut(&V) -> Vec<Probl
 }
 
 /// Returns the warning for each of `problems`.
-pub fn texts(problems: Vec<Problem>) -> Vec<String> {
+pub fn texts(problems: Vec<impl ToString>) -> Vec<String> {
     problems.iter().map(ToString::to_string).collect()
 }
 

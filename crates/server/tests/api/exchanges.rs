@@ -87,6 +87,10 @@ async fn an_exchange_without_a_destination_is_reported() {
     assert_eq!(client.exchanges.bind(bind(binding)).await.unwrap().into_inner().warnings, Vec::<String>::new());
     let list = client.exchanges.list_exchanges(v1::ListExchangesRequest::default()).await.unwrap().into_inner();
     assert!(list.exchanges.iter().all(|exchange| exchange.warnings.is_empty()), "{list:?}");
+
+    let later = v1::DeclareExchangeRequest { routes_when_due: true, ..topic("later") };
+    let warnings = client.exchanges.declare_exchange(later).await.unwrap().into_inner().warnings;
+    assert!(matches!(&warnings[..], [only] if only.contains("retained in `later@delayed`")), "{warnings:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

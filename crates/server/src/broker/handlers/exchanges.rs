@@ -2,8 +2,8 @@
 
 use dwell_api::reserved_names::{is_standard_declaration, standard_exchange};
 use dwell_machine::{
-    Binding, Command, DeleteExchange, DestinationKind, ExchangeView, Inspector, Machine, Refusal, Reply, Unbind,
-    holding_queue,
+    Binding, Command, DeleteExchange, DestinationKind, ExchangeView, Inspector, Machine, Problem, Refusal, Reply,
+    Unbind, holding_queue,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
@@ -83,7 +83,7 @@ impl ExchangesHandler {
             return Err(RequestError::UnexpectedReply);
         };
         let inspect_with = move |machine: &Machine, inspector: &mut Inspector<'_>| {
-            Some(inspector.exchange(&machine.exchange(&exchange)?))
+            Some(warnings(inspector, &machine.exchange(&exchange)?))
         };
         Ok(v1::DeclareExchangeResponse { created, warnings: self.executor.warnings(inspect_with).await? })
     }
@@ -121,7 +121,7 @@ impl ExchangesHandler {
                         |name: &str| (!request.exact || name == request.prefix) && meets(&Requirement::List(name));
                     machine.exchanges_where(&request.prefix, after.as_deref(), page_size + 1, is_listed)
                 });
-                inspected(exchanges, |exchange| inspector.exchange(exchange))
+                inspected(exchanges, |exchange| warnings(&mut inspector, exchange))
             })
             .await?;
         let page = Page::new(exchanges, page_size);
@@ -212,6 +212,19 @@ fn check(exchange: &str) -> Result<(), RequestError> {
 
 fn checked_binding(binding: Option<v1::Binding>) -> Result<Binding, RequestError> {
     Ok(validate::binding(binding)?)
+}
+
+/// Describes the problems of an exchange. One that routes when due loses only the messages that it does not hold.
+fn warnings(inspector: &mut Inspector<'_>, exchange: &ExchangeView) -> Vec<String> {
+    let describe = |problem| match problem {
+        Problem::Unbound if exchange.routes_when_due => format!(
+            "until a queue is bound to this exchange, delayed messages will be retained in `{}` when they are due, and \
+             others will be lost",
+            holding_queue(&exchange.name)
+        ),
+        problem => problem.to_string(),
+    };
+    inspector.exchange(exchange).into_iter().map(describe).collect()
 }
 
 fn exchange_to_proto((exchange, warnings): (ExchangeView, Vec<String>)) -> v1::Exchange {
