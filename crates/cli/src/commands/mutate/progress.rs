@@ -100,7 +100,7 @@ fn details(progress: &MutationProgress, verb: Verb) -> String {
     let held = format!("skipped (held by a delayed exchange in {})", progress.holding_queues.join(", "));
     let superseded = match verb {
         Verb::Reschedule => "dropped (a newer message has the same ID)",
-        _ => "skipped (a newer message has the same ID)",
+        _ => "skipped (another message with the same ID takes its place)",
     };
     let reasons = [
         (progress.unchanged, "already had that due time"),
@@ -174,7 +174,7 @@ mod tests {
             (MutationProgress { expired: 1, ..skipped() }, "deadline"),
             (MutationProgress { queue_missing: 1, ..skipped() }, "dwell move"),
             (MutationProgress { queue_full: 1, ..skipped() }, "full"),
-            (MutationProgress { superseded: 1, ..skipped() }, "newer message"),
+            (MutationProgress { superseded: 1, ..skipped() }, "another message"),
             (MutationProgress { not_found: 1, ..finished() }, "not found"),
             (MutationProgress { queues_denied: 1, ..finished() }, "permission"),
             (MutationProgress { may_be_incomplete: true, ..finished() }, ""),

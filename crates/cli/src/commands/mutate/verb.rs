@@ -67,7 +67,7 @@ impl Verb {
             (Verb::Recall, Outcome::RetryCancelled) => "retry cancelled: removed, but a handler had received it",
             (Verb::Recall, Outcome::Failed) => "removed, but it had already failed",
             (Verb::Retry, Outcome::Expired) => "skipped: its deadline has passed (publish it again)",
-            (Verb::Retry, Outcome::Replaced) => "skipped: a newer message with the same ID takes its place",
+            (Verb::Retry, Outcome::Replaced) => "skipped: another message with the same ID takes its place",
             (Verb::Retry, Outcome::Leased) => "skipped: leased to a consumer",
             (Verb::Retry, Outcome::Held) => "not a failed job: a delayed exchange holds it",
             (Verb::Retry, Outcome::Unknown) => "not a failed job in this queue",
