@@ -18,11 +18,16 @@ pub async fn list(format: OutputFormat, client: &Client, queue: &str) -> Result<
     Ok(listed.delay_queues)
 }
 
+/// Describes the number of messages in a listed delay queue, which is 0 only if the user may not see it.
+pub fn counted(messages: u64) -> String {
+    if messages == 0 { "messages".to_owned() } else { output::plural(messages, "message") }
+}
+
 /// Names the delay queues whose messages are missing from the counts of `queue`, or of all queues if it is empty.
 pub async fn note_uncounted(format: OutputFormat, client: &Client, queue: &str) -> Result<(), Error> {
     let delay_queues = list(format, client, queue).await?;
     let Some(first) = delay_queues.first() else { return Ok(()) };
-    let describe = |it: &DelayQueue| format!("`{}` holds {}", it.name, output::plural(it.messages, "message"));
+    let describe = |it: &DelayQueue| format!("`{}` holds {}", it.name, counted(it.messages));
     let mut parts: Vec<_> = delay_queues.iter().take(NAMED_MAX).map(describe).collect();
     if delay_queues.len() > NAMED_MAX {
         parts.push(format!("and {} more", delay_queues.len() - NAMED_MAX));

@@ -260,18 +260,23 @@ pub async fn move_messages(global: &GlobalArguments, arguments: MoveArguments) -
 }
 
 async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
-    let mutation = apply(global, arguments, change);
-    delayed::guard(global, &arguments.scope, &arguments.filter, arguments.dry_run, mutation).await
+    let invocation = arguments.invocation(global, change)?;
+    let mutation = apply(global, arguments, &invocation, change);
+    delayed::guard(global, &invocation, &arguments.scope, &arguments.filter, arguments.dry_run, mutation).await
 }
 
-async fn apply(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
+async fn apply(
+    global: &GlobalArguments,
+    arguments: &SelectorArguments,
+    invocation: &Invocation,
+    change: Change,
+) -> anyhow::Result<()> {
     let selector = arguments.selector(global.namespace(), global.zone())?;
-    let invocation = arguments.invocation(global, change)?;
     let client = global.client()?;
     match selector {
         Selector::Named(target) => {
             let results = mutate_named(global.output, &client, target, change).await?;
-            conclude_named(&results, &invocation, arguments.scope.message_id.is_some())
+            conclude_named(&results, invocation, arguments.scope.message_id.is_some())
         }
         Selector::Matching(selection) => {
             if arguments.confirm.will_ask() && !arguments.dry_run {
@@ -283,7 +288,7 @@ async fn apply(global: &GlobalArguments, arguments: &SelectorArguments, change: 
             if arguments.dry_run {
                 return Ok(());
             }
-            check_complete(&last, &invocation)?;
+            check_complete(&last, invocation)?;
             if arguments.filter.asks_for_failures() {
                 return Received { revoked: last.revoked, ..Received::default() }.check();
             }

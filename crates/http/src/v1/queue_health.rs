@@ -145,7 +145,8 @@ struct DelayQueuesQuery {
 #[derive(Serialize, ToSchema)]
 struct DelayQueue {
     name: String,
-    /// The number of messages that wait in it, for any destination.
+    /// The number of messages that wait in it, for any destination. It is 0 if the user has no permission on this
+    /// queue, and learns its name only through the recall permission on the queue that it feeds.
     messages: u64,
 }
 

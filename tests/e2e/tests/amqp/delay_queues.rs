@@ -31,6 +31,11 @@ async fn commands_on_a_work_queue_name_its_delay_queues() {
             shell.run_failing(&format!("{command} --message-id m"), &remedy).await;
         }
         shell.run_failing("recall work --header customer=7", &format!("`{name}` holds 1 matching message")).await;
+        shell.run_failing("recall work --header customer=7", &format!("`dwell recall {name} --header ")).await;
+        for command in ["recall work --all", "queue purge work"] {
+            shell.run_failing(command, &format!("`dwell recall {name} --all`")).await;
+        }
+        shell.run_failing(&format!("retry {name} --all"), &format!("`dwell expire {name} --all`")).await;
         shell.run_failing("get work --message-id m", &format!("`dwell get {name} --message-id m`")).await;
         for command in ["forecast work --within 2h", "timeline work", "timeline"] {
             let notes = notes(&shell, command).await;

@@ -345,3 +345,29 @@ async fn only_a_user_who_may_see_a_queue_learns_its_counts() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_who_may_recall_in_a_queue_learns_the_names_of_its_delay_queues() {
+    let fixture = Fixture::start("default").await;
+    let owner = fixture.user("owner", [".*"; 3]).await;
+    let support = fixture.user_with("support", Permission { recall: Some("work".into()), ..permission([""; 3]) }).await;
+    declare(&owner.channel, "work", &[]).await;
+    let ttl = [("x-message-ttl", AMQPValue::LongInt(3_600_000))];
+    super::declare_dead_lettering(&owner.channel, "hidden", "work", &ttl).await;
+    for queue in ["hidden", "work"] {
+        let job = BasicProperties::default().with_message_id(format!("in-{queue}").into());
+        assert!(publish(&owner.channel, queue, "job", job).await);
+    }
+    let listed = support.client.list_delay_queues("work").await.unwrap().delay_queues;
+    assert_eq!(listed, [dwell_client::DelayQueue { name: "hidden".into(), messages: 0 }]);
+    assert!(support.client.list_delay_queues("").await.unwrap().delay_queues.is_empty());
+
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(password.path(), PASSWORD).unwrap();
+    let shell = crate::command_line::Shell { servers: fixture.cluster.client_addresses() };
+    for (selector, expected) in [("--id in-work", 0), ("--id in-hidden", 1), ("--header customer=7", 1), ("--all", 1)] {
+        let line = format!("recall work {selector} --user support --password-file {}", password.path().display());
+        let (status, _, notes) = shell.run(&line).await;
+        assert!(status == Some(expected) && notes.contains("delay queue `hidden`"), "{selector}: {status:?} {notes}");
+    }
+}

@@ -1,32 +1,41 @@
 //! Reports the selected messages that a mutation misses, because they still wait in a delay queue.
 
 use anyhow::bail;
-use dwell_client::{Client, DelayQueue, Error, Selection};
+use dwell_client::{Client, DelayQueue, Error, MessageState, Selection};
 
+use super::remedy::Invocation;
 use super::scope::{FilterArguments, ScopeArguments};
 use crate::arguments::GlobalArguments;
 use crate::commands::delay_queues;
 use crate::errors::received::Received;
 use crate::output;
 
-/// Runs `mutation`, and fails if the ID or filter also selects messages in a delay queue that feeds the queue. A dry run
-/// only prints a note, and so does `--all`, which means the messages that the queue has now.
+/// A delay queue that holds selected messages, or may do so.
+struct Missed {
+    text: String,
+    is_certain: bool,
+}
+
+/// Runs `mutation`, and fails if a delay queue that feeds the queue holds selected messages, or cannot be checked. A
+/// dry run only prints a note. So does a mutation that found its ID, if no delay queue is known to hold that ID too.
 pub async fn guard(
     global: &GlobalArguments,
+    invocation: &Invocation,
     scope: &ScopeArguments,
     filter: &FilterArguments,
     dry_run: bool,
     mutation: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     // Search first, so that the mutation finds a message that leaves its delay queue meanwhile.
-    let missed = find(global, scope, filter).await?;
+    let missed = find(global, invocation, scope, filter).await?;
     let result = mutation.await;
     if missed.is_empty() {
         return result;
     }
-    let text = missed.join("\n");
+    let text = missed.iter().map(|it| it.text.as_str()).collect::<Vec<_>>().join("\n");
     let seems_applied = result.as_ref().err().is_none_or(|error| error.is::<Received>());
-    if seems_applied && !dry_run && !filter.all {
+    let is_incomplete = scope.message_id.is_none() || missed.iter().any(|it| it.is_certain);
+    if seems_applied && is_incomplete && !dry_run {
         bail!(text);
     }
     output::notice(global.output, &text);
@@ -36,18 +45,18 @@ pub async fn guard(
 /// Describes each delay queue that holds selected messages.
 async fn find(
     global: &GlobalArguments,
+    invocation: &Invocation,
     scope: &ScopeArguments,
     filter: &FilterArguments,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<Vec<Missed>> {
     let mut missed = Vec::new();
     // A handle or sequence number identifies a message that has already arrived.
     let (Some(queue), Some(_)) = (&scope.queue, filter.selection(scope, global.zone())?) else { return Ok(missed) };
+    let is_waiting = |state: &MessageState| matches!(state, MessageState::Scheduled | MessageState::Ready);
+    if !filter.states.is_empty() && !filter.states.iter().any(is_waiting) {
+        return Ok(missed);
+    }
     let client = global.client()?;
-    let options = match &scope.message_id {
-        Some(id) => format!("--message-id {id}"),
-        None if filter.all => "--all".to_owned(),
-        None => "FILTER".to_owned(),
-    };
     let delay_queues = match delay_queues::list(global.output, &client, queue).await {
         // The mutation's own error names the permission that it needs.
         Err(Error::PermissionDenied(_)) => Vec::new(),
@@ -57,17 +66,19 @@ async fn find(
         let there =
             ScopeArguments { queue: Some(name.clone()), message_id: scope.message_id.clone(), ..Default::default() };
         let Some(selection) = filter.selection(&there, global.zone())? else { continue };
-        let matched = if filter.all { Ok(messages) } else { count(&client, selection).await };
-        let holds = match matched {
-            Ok(0) | Err(Error::NotFound(_)) => continue,
-            Ok(count) => format!("holds {}", output::plural(count, "matching message")),
-            Err(Error::PermissionDenied(_)) => "may hold matching messages".to_owned(),
-            Err(error) => return Err(error.into()),
+        let (holds, is_certain) = if filter.all {
+            (format!("holds {}", delay_queues::counted(messages)), true)
+        } else {
+            match count(&client, selection).await {
+                Ok(0) | Err(Error::NotFound(_)) => continue,
+                Ok(count) => (format!("holds {}", output::plural(count, "matching message")), true),
+                Err(Error::PermissionDenied(_)) => ("may hold matching messages".to_owned(), false),
+                Err(error) => return Err(error.into()),
+            }
         };
-        missed.push(format!(
-            "delay queue `{name}` {holds} for `{queue}`, which this command does not change; to cancel, run \
-             `dwell recall {name} {options}`; to deliver now, run `dwell expire {name} {options}`"
-        ));
+        let advice = invocation.for_delay_queue(&name);
+        let text = format!("delay queue `{name}` {holds} for `{queue}`, which this command does not change{advice}");
+        missed.push(Missed { text, is_certain });
     }
     Ok(missed)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dwell_client::{Client, DEFAULT_NAMESPACE, Destination, MutationResult};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Destination, MutationResult, WaitCause};
 
 use super::verb::Verb;
 use crate::output::shell_word;
@@ -21,8 +21,12 @@ pub struct Invocation {
 impl Invocation {
     /// Returns the command line for `queue`, in backticks.
     fn in_queue(&self, queue: &str, selectors: &[String]) -> String {
-        let mut words = vec!["dwell", self.verb.name(), queue];
-        words.extend(selectors.iter().chain(&self.options).map(String::as_str));
+        self.command(self.verb, queue, selectors.iter().chain(&self.options))
+    }
+
+    fn command<'a>(&'a self, verb: Verb, queue: &'a str, arguments: impl IntoIterator<Item = &'a String>) -> String {
+        let mut words = vec!["dwell", verb.name(), queue];
+        words.extend(arguments.into_iter().map(String::as_str));
         if self.namespace != DEFAULT_NAMESPACE {
             words.extend(["--namespace", &self.namespace]);
         }
@@ -55,10 +59,26 @@ impl Invocation {
         format!("; to {} every match that the exchange holds, for any queue, run {commands}", self.verb.name())
     }
 
+    /// Returns the advice for the selected messages in a delay queue, or an empty string if there are no selectors.
+    pub fn for_delay_queue(&self, queue: &str) -> String {
+        if self.selectors.is_empty() {
+            return String::new();
+        }
+        let [recall, expire] = [Verb::Recall, Verb::Expire].map(|verb| self.command(verb, queue, &self.selectors));
+        format!("; to cancel, run {recall}; to deliver now, run {expire}")
+    }
+
     /// Returns the advice for a retry that found no failed job in `queue`, if its dead letters go elsewhere. A failed
     /// lookup only omits the advice.
     pub async fn for_dead_letters(&self, client: &Client, queue: &str) -> Option<String> {
-        let dead_letter = client.describe_queue(queue).await.ok()?.settings?.dead_letter?;
+        let described = client.describe_queue(queue).await.ok()?;
+        if described.health.is_some_and(|health| health.cause() == WaitCause::AwaitingExpiry) {
+            return Some(format!(
+                "; it is a delay queue, whose messages have not failed{}",
+                self.for_delay_queue(queue)
+            ));
+        }
+        let dead_letter = described.settings?.dead_letter?;
         let exchange = dead_letter.exchange;
         let (place, queues) = if exchange.is_empty() {
             let destination = dead_letter.routing_key?;
@@ -101,5 +121,7 @@ mod tests {
         let advice = invocation.for_holding_queues(&["x@delayed".into()]);
         let command = "`dwell reschedule x@delayed --header 'name=Ada L' --delay 1h --namespace shop`";
         assert!(advice.ends_with(command), "{advice}");
+        let advice = invocation.for_delay_queue("wait");
+        assert!(advice.ends_with("`dwell expire wait --header 'name=Ada L' --namespace shop`"), "{advice}");
     }
 }

@@ -29,11 +29,21 @@ impl QueuesHandler {
             let read = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, store| {
                 caller.with_permissions(|meets| {
                     let is_visible = |name: &str| meets(&Requirement::List(name));
-                    machine.delay_queues(store, target.as_deref(), after.as_deref(), is_visible)
+                    // Whoever recalls in the target must learn which queues the recall misses, but not their counts.
+                    let may_recall = target.as_deref().is_some_and(|target| meets(&Requirement::Recall(target)));
+                    let is_named = |name: &str| may_recall || is_visible(name);
+                    let found = machine.delay_queues(store, target.as_deref(), after.as_deref(), is_named);
+                    found.map(|(page, rest)| {
+                        let shown = page.into_iter().map(|it| {
+                            let messages = if is_visible(&it.name) { it.messages } else { 0 };
+                            v1::DelayQueue { name: it.name, messages }
+                        });
+                        (shown.collect::<Vec<_>>(), rest)
+                    })
                 })
             });
             let (page, rest) = read.await??;
-            delay_queues.extend(page.into_iter().map(|it| v1::DelayQueue { name: it.name, messages: it.messages }));
+            delay_queues.extend(page);
             let truncated = delay_queues.len() > LISTED_MAX;
             if truncated || rest.is_none() {
                 delay_queues.truncate(LISTED_MAX);
