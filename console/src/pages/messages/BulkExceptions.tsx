@@ -37,7 +37,7 @@ export function BulkExceptions({ kind, progress }: { kind: BulkOperation["kind"]
     "Skipped: deadline has passed": withRemedy(progress.expired, "Publish them again if they should still run."),
     "Skipped: origin was deleted": withRemedy(progress.queue_missing, "Create that queue again, or use Move."),
     "Skipped: destination is full": withRemedy(progress.queue_full, "Try again when it has room, or raise its limit."),
-    "Skipped: a newer message has the ID": withRemedy(
+    "Skipped: another message has the ID": withRemedy(
       progress.superseded,
       kind === "reschedule"
         ? "They were removed in its favor."

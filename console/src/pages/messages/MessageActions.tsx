@@ -41,7 +41,7 @@ const RETRY: Reports = {
   done: ["success", "The job was queued again."],
   unknown: ["warning", "Nothing changed: the message is no longer a failed job in this queue."],
   expired: ["warning", "Nothing changed: the job's deadline has passed. Publish it again if it should still run."],
-  replaced: ["warning", "Nothing changed: a newer message with the job's ID takes its place."],
+  replaced: ["warning", "Nothing changed: another message with the job's ID takes its place."],
 };
 
 /** Reports what happened to the message, because a successful request can leave it unchanged. */

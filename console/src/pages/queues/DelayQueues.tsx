@@ -18,7 +18,7 @@ export function DelayQueues({ queue }: { queue?: string }) {
       <div class="row">
         {data.delay_queues.slice(0, SHOWN_MAX).map(({ name, messages }) => (
           <a key={name} href={href("/messages", { queue: name })}>
-            {name} ({plural(messages, "message")})
+            {messages > 0 ? `${name} (${plural(messages, "message")})` : name}
           </a>
         ))}
         {omitted > 0 && <span>{`and ${data.truncated ? "over " : ""}${omitted} more`}</span>}
