@@ -74,6 +74,7 @@ type MessageOutcome struct {
 	Handle  Handle
 	Outcome Outcome
 	// HoldingQueue is set with [OutcomeHeld]. Repeat the call in that queue, where it affects all destinations.
+	// There, [OutcomeDone] speaks only of the held messages. Others with the ID may have been changed, or have run.
 	HoldingQueue string
 }
 

@@ -25,7 +25,8 @@ export type MessageRef = string | Handle | { handle: Handle };
  * handler ever received the job.
  *
  * - `"leased"`: a consumer holds the message, which is unchanged.
- * - `"held"`: a delayed exchange holds the message, which is unchanged. Repeat the call in its `holdingQueue`.
+ * - `"held"`: a delayed exchange holds the message, which is unchanged. Repeat the call in its `holdingQueue`,
+ *   where `"done"` speaks only of the held messages. Other messages with the ID may have been changed, or have run.
  * - `"revoked"`: the operation ended a lease, or recalled a message that had lost one, so a handler may be running.
  * - `"retry_cancelled"`: the message was recalled while it waited for another attempt, so a handler had received it.
  * - `"failed"`: the job has failed. A recall has removed it, and a reschedule or an expiry has left it unchanged.

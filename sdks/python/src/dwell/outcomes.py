@@ -34,7 +34,8 @@ Outcome: TypeAlias = Literal[
 
 - "done": the operation succeeded. For a recall, this also means that no handler ever received the job.
 - "leased": a consumer holds the message, which is unchanged.
-- "held": a delayed exchange holds the message, which is unchanged. Repeat the call in its `holding_queue`.
+- "held": a delayed exchange holds the message, which is unchanged. Repeat the call in its `holding_queue`,
+  where "done" speaks only of the held messages. Other messages with the ID may have been changed, or have run.
 - "revoked": the operation ended a consumer's lease, so a handler may have started or may still be running.
   A recall also has this outcome if it removed a message whose earlier lease was revoked, timed out or was lost.
 - "retry_cancelled": the message was recalled while it waited for another attempt, so a handler had received it.
