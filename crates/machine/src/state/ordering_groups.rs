@@ -114,6 +114,11 @@ impl<S: Store> OrderingGroups<'_, S> {
         self.update(id, GroupRecord { current: to, retry: None, ..group })
     }
 
+    /// Returns whether a group waits for the given message.
+    pub fn is_current(&self, id: u64, sequence: u64) -> StoreResult<bool> {
+        Ok(self.read(id)?.current == sequence)
+    }
+
     /// Returns the round-robin number of a message's group and priority, or 0 if they have none.
     pub fn number(&self, ticket: &Ticket) -> StoreResult<u64> {
         Ok(lane_of(&mut self.read(ticket.group)?, ticket.priority).map_or(0, |lane| lane.number))

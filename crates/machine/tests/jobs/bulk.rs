@@ -178,6 +178,19 @@ fn a_bulk_reschedule_keeps_the_order_of_a_group() {
 }
 
 #[test]
+fn the_replacement_of_a_retry_stays_first_in_its_group_after_a_bulk_reschedule() {
+    let mut node = Node::plain();
+    node.publish(["a1", "a2"].map(member));
+    node.receive(1);
+    node.fail(0, 1000);
+    node.upsert(PublishMessage { on_conflict: replacing("", 0).on_conflict, ..member("a1") });
+    assert_eq!(node.bulk(Command::MutateMatching(all_of(QUEUE, postpone(2000)))).mutated, 2);
+    node.start_worker(10);
+    node.run_until(HOUR_MS);
+    assert_eq!(node.bodies(), ["a1", "a1", "a2"]);
+}
+
+#[test]
 fn a_group_still_waits_for_its_retry_after_a_bulk_reschedule() {
     let mut node = Node::plain();
     node.publish(["a1", "a2"].map(member));

@@ -122,7 +122,8 @@ impl Reference {
     fn rank_last(&mut self, sequence: u64) {
         let message = &self.messages[&sequence];
         let was_delivered = message.delivery_count + message.requeued > 0 || message.is_leased();
-        if !message.record.group.is_empty() && !was_delivered {
+        let is_current = self.queue(message.queue).current.values().any(|it| *it == sequence);
+        if !message.record.group.is_empty() && !was_delivered && !is_current {
             self.last_sequence += 1;
             self.message(sequence).rank = self.last_sequence;
         }

@@ -28,6 +28,9 @@ pub fn check(trace: &Trace) -> Checked {
             if old.is_some_and(|old| unfinished.contains(&old.sequence)) {
                 unfinished.insert(new.sequence);
             }
+            if old.is_some_and(|old| rescheduled_retries.contains(&old.sequence)) {
+                rescheduled_retries.insert(new.sequence);
+            }
         }
         if let Command::MutateMatching(MutateMatching { mutation: Some(Mutation::Reschedule(_)), .. }) = step.command {
             let is_moved = |old: &&Message| step.find(old.sequence).is_some_and(|new| new.due_ms != old.due_ms);

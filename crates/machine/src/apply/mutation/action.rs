@@ -57,8 +57,7 @@ fn withdraw_and_apply(step: &mut Step<'_, impl Store>, change: Change, rank: Ran
             reschedule::yield_to_successor(step, queue_id, sequence, &found.ticket, successor)?;
         }
         Action::Reschedule(to) => {
-            let is_waited_for = found.ticket.was_delivered() || found.state == MessageState::Leased;
-            if rank == Rank::Last && found.ticket.group != 0 && !is_waited_for {
+            if rank == Rank::Last && found.ticket.group != 0 && !is_waited_for(step, queue_id, &found)? {
                 found.ticket.rank_offset = sequence.wrapping_sub(step.meta.next(Counter::Sequence));
             }
             let to = Position { due_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
@@ -73,6 +72,13 @@ fn withdraw_and_apply(step: &mut Step<'_, impl Store>, change: Change, rank: Ran
         Action::Move(target, row) => move_to(step, queue_id, &found, target, *row)?,
     }
     Ok(outcome)
+}
+
+/// Returns whether a member of a group has been delivered, or has taken the place of one that has.
+fn is_waited_for(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located) -> StoreResult<bool> {
+    Ok(found.ticket.was_delivered()
+        || found.state == MessageState::Leased
+        || step.ordering_groups(queue_id).is_current(found.ticket.group, found.position.sequence)?)
 }
 
 /// Takes a message out of its state. Returns the sequence number of a successor that takes its place, or 0.
