@@ -145,7 +145,8 @@ const (
 	ErrorReason_ERROR_REASON_BACKUP_INCOMPATIBLE ErrorReason = 9023
 	// The producer's position is not the request's `previous_position`.
 	ErrorReason_ERROR_REASON_POSITION_MISMATCH ErrorReason = 9024
-	// The message only waits to expire in a delay queue, so rescheduling it would start its TTL again. Expire it instead.
+	// The message only waits to expire in a delay queue, so a reschedule or a move would change its delay. Expire it
+	// instead.
 	// Metadata: `queue`.
 	ErrorReason_ERROR_REASON_IN_DELAY_QUEUE ErrorReason = 9025
 	// Another stream attached with the same consumer ID.

@@ -62,8 +62,9 @@ const (
 	// The job has failed. A recall has removed it. A reschedule or an expiry has left it unchanged, because only a retry
 	// revives a failed job.
 	MutationOutcome_MUTATION_OUTCOME_FAILED MutationOutcome = 13
-	// A delayed exchange holds the message, and nothing was changed. Repeat the request in `MutationResult.holding_queue`,
-	// where it affects all destinations. A recall or reschedule in a destination queue succeeds only if that queue is the
+	// A delayed exchange holds the message, which was not changed. Others with the same ID may have been. Repeat the
+	// request in `MutationResult.holding_queue`, where it affects all destinations, and where `MUTATION_OUTCOME_DONE`
+	// speaks only of the held messages. A recall or reschedule in a destination queue succeeds only if that queue is the
 	// message's only destination, and the caller may also recall in the holding queue.
 	MutationOutcome_MUTATION_OUTCOME_HELD MutationOutcome = 14
 )
@@ -3058,7 +3059,7 @@ type HistoryEvent struct {
 	StackTrace string `protobuf:"bytes,13,opt,name=stack_trace,json=stackTrace,proto3" json:"stack_trace,omitempty"`
 	// The name of the worker that reported the failure, if any.
 	Worker string `protobuf:"bytes,14,opt,name=worker,proto3" json:"worker,omitempty"`
-	// The user who recalled, replaced, rescheduled, expired or redrove the message. Empty for other events, and without
+	// The user who recalled, replaced, rescheduled, expired or moved the message. Empty for other events, and without
 	// authentication.
 	User          string `protobuf:"bytes,15,opt,name=user,proto3" json:"user,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3445,6 +3446,11 @@ type ExportedMessage struct {
 	Publish *PublishMessage `protobuf:"bytes,1,opt,name=publish,proto3" json:"publish,omitempty"`
 	// The current state of the message.
 	State MessageState `protobuf:"varint,2,opt,name=state,proto3,enum=dwell.v1.MessageState" json:"state,omitempty"`
+	// True if another message with its ID takes its place: the successor of a leased message, or the winner of a conflict
+	// that routing or a retry would resolve. Publishing it again would run both.
+	Superseded bool `protobuf:"varint,9,opt,name=superseded,proto3" json:"superseded,omitempty"`
+	// True if its `expires_at_ms` has passed, or passes before it is due.
+	Expired bool `protobuf:"varint,10,opt,name=expired,proto3" json:"expired,omitempty"`
 	// The message's `Handle.sequence`.
 	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// The order among messages with the same due time.
@@ -3502,6 +3508,20 @@ func (x *ExportedMessage) GetState() MessageState {
 		return x.State
 	}
 	return MessageState_MESSAGE_STATE_UNSPECIFIED
+}
+
+func (x *ExportedMessage) GetSuperseded() bool {
+	if x != nil {
+		return x.Superseded
+	}
+	return false
+}
+
+func (x *ExportedMessage) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
 }
 
 func (x *ExportedMessage) GetSequence() uint64 {
@@ -4518,10 +4538,15 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\fR\tpageToken\"w\n" +
 	"\x16ExportMessagesResponse\x125\n" +
 	"\bmessages\x18\x01 \x03(\v2\x19.dwell.v1.ExportedMessageR\bmessages\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xf8\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xb2\x02\n" +
 	"\x0fExportedMessage\x122\n" +
 	"\apublish\x18\x01 \x01(\v2\x18.dwell.v1.PublishMessageR\apublish\x12,\n" +
-	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1a\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x16.dwell.v1.MessageStateR\x05state\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\t \x01(\bR\n" +
+	"superseded\x12\x18\n" +
+	"\aexpired\x18\n" +
+	" \x01(\bR\aexpired\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x12\n" +
 	"\x04rank\x18\x04 \x01(\x04R\x04rank\x12!\n" +
 	"\fblocks_group\x18\x05 \x01(\bR\vblocksGroup\x12\x12\n" +

@@ -388,7 +388,15 @@ type Timing struct {
 	FromXDelay bool `protobuf:"varint,5,opt,name=from_x_delay,json=fromXDelay,proto3" json:"from_x_delay,omitempty"`
 	// Set by the AMQP gateway for a TTL of 0. The message expires if its queue has no consumer or if it is requeued.
 	// `ttl_ms` is then the time that a consumer has to make room for it.
-	ZeroTtl       bool `protobuf:"varint,6,opt,name=zero_ttl,json=zeroTtl,proto3" json:"zero_ttl,omitempty"`
+	ZeroTtl bool `protobuf:"varint,6,opt,name=zero_ttl,json=zeroTtl,proto3" json:"zero_ttl,omitempty"`
+	// Set by an import to continue a running TTL: the time from which `ttl_ms` and the queue's TTL count, until they start
+	// again. It must be within 10 years of now, and has no effect if it is after the time at which the message becomes ready.
+	TtlFromMs *int64 `protobuf:"varint,7,opt,name=ttl_from_ms,json=ttlFromMs,proto3,oneof" json:"ttl_from_ms,omitempty"`
+	// Set by an import into a holding queue. If the message is already due and has no route, an exchange with
+	// `routes_when_due` retains it like a message that it has held.
+	WasHeld bool `protobuf:"varint,8,opt,name=was_held,json=wasHeld,proto3" json:"was_held,omitempty"`
+	// Set by an import if a handler received the job before the export. A recall then does not answer `DONE`.
+	WasReceived   bool `protobuf:"varint,9,opt,name=was_received,json=wasReceived,proto3" json:"was_received,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -472,6 +480,27 @@ func (x *Timing) GetFromXDelay() bool {
 func (x *Timing) GetZeroTtl() bool {
 	if x != nil {
 		return x.ZeroTtl
+	}
+	return false
+}
+
+func (x *Timing) GetTtlFromMs() int64 {
+	if x != nil && x.TtlFromMs != nil {
+		return *x.TtlFromMs
+	}
+	return 0
+}
+
+func (x *Timing) GetWasHeld() bool {
+	if x != nil {
+		return x.WasHeld
+	}
+	return false
+}
+
+func (x *Timing) GetWasReceived() bool {
+	if x != nil {
+		return x.WasReceived
 	}
 	return false
 }
@@ -946,7 +975,7 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aT\n" +
 	"\x10HeaderTypesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
-	"\x05value\x18\x02 \x01(\x0e2\x14.dwell.v1.HeaderTypeR\x05value:\x028\x01\"\xed\x01\n" +
+	"\x05value\x18\x02 \x01(\x0e2\x14.dwell.v1.HeaderTypeR\x05value:\x028\x01\"\xe0\x02\n" +
 	"\x06Timing\x12\x1b\n" +
 	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12\x1c\n" +
 	"\tdue_at_ms\x18\x02 \x01(\x03H\x00R\adueAtMs\x12\x1a\n" +
@@ -954,10 +983,14 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\rexpires_at_ms\x18\x04 \x01(\x03H\x02R\vexpiresAtMs\x88\x01\x01\x12 \n" +
 	"\ffrom_x_delay\x18\x05 \x01(\bR\n" +
 	"fromXDelay\x12\x19\n" +
-	"\bzero_ttl\x18\x06 \x01(\bR\azeroTtlB\t\n" +
+	"\bzero_ttl\x18\x06 \x01(\bR\azeroTtl\x12#\n" +
+	"\vttl_from_ms\x18\a \x01(\x03H\x03R\tttlFromMs\x88\x01\x01\x12\x19\n" +
+	"\bwas_held\x18\b \x01(\bR\awasHeld\x12!\n" +
+	"\fwas_received\x18\t \x01(\bR\vwasReceivedB\t\n" +
 	"\avisibleB\t\n" +
 	"\a_ttl_msB\x10\n" +
-	"\x0e_expires_at_ms\"X\n" +
+	"\x0e_expires_at_msB\x0e\n" +
+	"\f_ttl_from_ms\"X\n" +
 	"\x06Handle\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +

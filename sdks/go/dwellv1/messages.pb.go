@@ -813,7 +813,11 @@ type PublishResult struct {
 	OriginalState OriginalState `protobuf:"varint,6,opt,name=original_state,json=originalState,proto3,enum=dwell.v1.OriginalState" json:"original_state,omitempty"`
 	// The result of `PublishMessage.on_conflict` in the first destination queue. Set only if the message had that option
 	// and the outcome is `PUBLISH_OUTCOME_STORED`.
-	Conflict      *ConflictResult `protobuf:"bytes,7,opt,name=conflict,proto3" json:"conflict,omitempty"`
+	Conflict *ConflictResult `protobuf:"bytes,7,opt,name=conflict,proto3" json:"conflict,omitempty"`
+	// With `PUBLISH_OUTCOME_REJECTED`, the text of an error: the number of messages in each state, the limit that was
+	// reached, and the remedy. It describes the queue at the time of the response, and its wording can change. Empty if
+	// the user may not see the queue.
+	Explanation   string `protobuf:"bytes,8,opt,name=explanation,proto3" json:"explanation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -895,6 +899,13 @@ func (x *PublishResult) GetConflict() *ConflictResult {
 		return x.Conflict
 	}
 	return nil
+}
+
+func (x *PublishResult) GetExplanation() string {
+	if x != nil {
+		return x.Explanation
+	}
+	return ""
 }
 
 // The result for one additional queue that a message was routed to.
@@ -3963,7 +3974,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x11previous_position\x18\x05 \x01(\fR\x10previousPosition\"\x84\x01\n" +
 	"\x0ePublishRequest\x124\n" +
 	"\bmessages\x18\x02 \x03(\v2\x18.dwell.v1.PublishMessageR\bmessages\x126\n" +
-	"\bproducer\x18\x03 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\xd9\x02\n" +
+	"\bproducer\x18\x03 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\xfb\x02\n" +
 	"\rPublishResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x122\n" +
@@ -3974,7 +3985,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\vrejected_by\x18\x05 \x01(\tR\n" +
 	"rejectedBy\x12>\n" +
 	"\x0eoriginal_state\x18\x06 \x01(\x0e2\x17.dwell.v1.OriginalStateR\roriginalState\x124\n" +
-	"\bconflict\x18\a \x01(\v2\x18.dwell.v1.ConflictResultR\bconflict\"\xcb\x01\n" +
+	"\bconflict\x18\a \x01(\v2\x18.dwell.v1.ConflictResultR\bconflict\x12 \n" +
+	"\vexplanation\x18\b \x01(\tR\vexplanation\"\xcb\x01\n" +
 	"\vPublishCopy\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x12>\n" +

@@ -37,7 +37,7 @@ const (
 	QueueStatus_QUEUE_STATUS_PAUSED QueueStatus = 3
 	// Messages are ready, but not late.
 	QueueStatus_QUEUE_STATUS_WAITING QueueStatus = 4
-	// No message is waiting.
+	// No message is waiting, except to expire in a delay queue.
 	QueueStatus_QUEUE_STATUS_HEALTHY QueueStatus = 5
 )
 
@@ -114,8 +114,8 @@ const (
 	WaitCause_WAIT_CAUSE_LOW_DISK WaitCause = 9
 	// The queue has no consumers, and stores the dead letters of other queues. This is never late.
 	WaitCause_WAIT_CAUSE_DEAD_LETTERS WaitCause = 10
-	// The queue is an AMQP queue that has never been consumed, and dead-letters its messages when they expire. This is
-	// never late.
+	// The queue is a delay queue: an AMQP queue that has never been consumed, and dead-letters its messages when they
+	// expire. This is healthy.
 	WaitCause_WAIT_CAUSE_AWAITING_EXPIRY WaitCause = 11
 	// The namespace has been restored and not yet resumed. All its queues have this cause, and none is late.
 	WaitCause_WAIT_CAUSE_NAMESPACE_PAUSED WaitCause = 12
@@ -824,6 +824,163 @@ func (x *GetQueueSamplesResponse) GetSamples() []*QueueSample {
 	return nil
 }
 
+// Request message for `Queues.ListDelayQueues`.
+type ListDelayQueuesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the queue that the delay queues feed. If empty, all delay queues are listed.
+	Queue         string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListDelayQueuesRequest) Reset() {
+	*x = ListDelayQueuesRequest{}
+	mi := &file_dwell_v1_queue_health_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListDelayQueuesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListDelayQueuesRequest) ProtoMessage() {}
+
+func (x *ListDelayQueuesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_queue_health_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListDelayQueuesRequest.ProtoReflect.Descriptor instead.
+func (*ListDelayQueuesRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_queue_health_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ListDelayQueuesRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+// Response message for `Queues.ListDelayQueues`.
+type ListDelayQueuesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first 100 delay queues, in name order.
+	DelayQueues []*DelayQueue `protobuf:"bytes,1,rep,name=delay_queues,json=delayQueues,proto3" json:"delay_queues,omitempty"`
+	// True if there are more.
+	Truncated     bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListDelayQueuesResponse) Reset() {
+	*x = ListDelayQueuesResponse{}
+	mi := &file_dwell_v1_queue_health_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListDelayQueuesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListDelayQueuesResponse) ProtoMessage() {}
+
+func (x *ListDelayQueuesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_queue_health_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListDelayQueuesResponse.ProtoReflect.Descriptor instead.
+func (*ListDelayQueuesResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_queue_health_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ListDelayQueuesResponse) GetDelayQueues() []*DelayQueue {
+	if x != nil {
+		return x.DelayQueues
+	}
+	return nil
+}
+
+func (x *ListDelayQueuesResponse) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+// A queue in which messages wait until they expire and are dead-lettered.
+type DelayQueue struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the delay queue.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The number of messages that wait in it, for any destination. It is 0 if the user has no permission on this queue,
+	// and learns its name only through the recall permission on the queue that it feeds.
+	Messages      uint64 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DelayQueue) Reset() {
+	*x = DelayQueue{}
+	mi := &file_dwell_v1_queue_health_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DelayQueue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DelayQueue) ProtoMessage() {}
+
+func (x *DelayQueue) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_queue_health_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DelayQueue.ProtoReflect.Descriptor instead.
+func (*DelayQueue) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_queue_health_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *DelayQueue) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DelayQueue) GetMessages() uint64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
 var File_dwell_v1_queue_health_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queue_health_proto_rawDesc = "" +
@@ -870,7 +1027,16 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x16GetQueueSamplesRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\"J\n" +
 	"\x17GetQueueSamplesResponse\x12/\n" +
-	"\asamples\x18\x01 \x03(\v2\x15.dwell.v1.QueueSampleR\asamples*\xa9\x01\n" +
+	"\asamples\x18\x01 \x03(\v2\x15.dwell.v1.QueueSampleR\asamples\".\n" +
+	"\x16ListDelayQueuesRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\"p\n" +
+	"\x17ListDelayQueuesResponse\x127\n" +
+	"\fdelay_queues\x18\x01 \x03(\v2\x14.dwell.v1.DelayQueueR\vdelayQueues\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\"<\n" +
+	"\n" +
+	"DelayQueue\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xa9\x01\n" +
 	"\vQueueStatus\x12\x1c\n" +
 	"\x18QUEUE_STATUS_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11QUEUE_STATUS_LATE\x10\x01\x12\x18\n" +
@@ -917,7 +1083,7 @@ func file_dwell_v1_queue_health_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_queue_health_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_dwell_v1_queue_health_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_dwell_v1_queue_health_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_dwell_v1_queue_health_proto_goTypes = []any{
 	(QueueStatus)(0),                // 0: dwell.v1.QueueStatus
 	(WaitCause)(0),                  // 1: dwell.v1.WaitCause
@@ -930,19 +1096,23 @@ var file_dwell_v1_queue_health_proto_goTypes = []any{
 	(*ListConsumersResponse)(nil),   // 8: dwell.v1.ListConsumersResponse
 	(*GetQueueSamplesRequest)(nil),  // 9: dwell.v1.GetQueueSamplesRequest
 	(*GetQueueSamplesResponse)(nil), // 10: dwell.v1.GetQueueSamplesResponse
+	(*ListDelayQueuesRequest)(nil),  // 11: dwell.v1.ListDelayQueuesRequest
+	(*ListDelayQueuesResponse)(nil), // 12: dwell.v1.ListDelayQueuesResponse
+	(*DelayQueue)(nil),              // 13: dwell.v1.DelayQueue
 }
 var file_dwell_v1_queue_health_proto_depIdxs = []int32{
-	0, // 0: dwell.v1.QueueHealth.status:type_name -> dwell.v1.QueueStatus
-	1, // 1: dwell.v1.QueueHealth.cause:type_name -> dwell.v1.WaitCause
-	4, // 2: dwell.v1.QueueSample.rates:type_name -> dwell.v1.QueueRates
-	2, // 3: dwell.v1.QueueConsumer.state:type_name -> dwell.v1.ConsumerState
-	6, // 4: dwell.v1.ListConsumersResponse.consumers:type_name -> dwell.v1.QueueConsumer
-	5, // 5: dwell.v1.GetQueueSamplesResponse.samples:type_name -> dwell.v1.QueueSample
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	0,  // 0: dwell.v1.QueueHealth.status:type_name -> dwell.v1.QueueStatus
+	1,  // 1: dwell.v1.QueueHealth.cause:type_name -> dwell.v1.WaitCause
+	4,  // 2: dwell.v1.QueueSample.rates:type_name -> dwell.v1.QueueRates
+	2,  // 3: dwell.v1.QueueConsumer.state:type_name -> dwell.v1.ConsumerState
+	6,  // 4: dwell.v1.ListConsumersResponse.consumers:type_name -> dwell.v1.QueueConsumer
+	5,  // 5: dwell.v1.GetQueueSamplesResponse.samples:type_name -> dwell.v1.QueueSample
+	13, // 6: dwell.v1.ListDelayQueuesResponse.delay_queues:type_name -> dwell.v1.DelayQueue
+	7,  // [7:7] is the sub-list for method output_type
+	7,  // [7:7] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_queue_health_proto_init() }
@@ -956,7 +1126,7 @@ func file_dwell_v1_queue_health_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_queue_health_proto_rawDesc), len(file_dwell_v1_queue_health_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   8,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

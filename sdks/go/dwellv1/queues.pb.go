@@ -2643,7 +2643,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x0eExclusiveOwner\x12\x1f\n" +
 	"\x1bEXCLUSIVE_OWNER_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXCLUSIVE_OWNER_ATTACHED\x10\x01\x12\x1c\n" +
-	"\x18EXCLUSIVE_OWNER_DETACHED\x10\x022\xb4\x04\n" +
+	"\x18EXCLUSIVE_OWNER_DETACHED\x10\x022\x8c\x05\n" +
 	"\x06Queues\x12M\n" +
 	"\fDeclareQueue\x12\x1d.dwell.v1.DeclareQueueRequest\x1a\x1e.dwell.v1.DeclareQueueResponse\x12J\n" +
 	"\vUpdateQueue\x12\x1c.dwell.v1.UpdateQueueRequest\x1a\x1d.dwell.v1.UpdateQueueResponse\x12J\n" +
@@ -2652,6 +2652,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"ListQueues\x12\x1b.dwell.v1.ListQueuesRequest\x1a\x1c.dwell.v1.ListQueuesResponse\x12P\n" +
 	"\rDescribeQueue\x12\x1e.dwell.v1.DescribeQueueRequest\x1a\x1f.dwell.v1.DescribeQueueResponse\x12P\n" +
 	"\rListConsumers\x12\x1e.dwell.v1.ListConsumersRequest\x1a\x1f.dwell.v1.ListConsumersResponse\x12V\n" +
+	"\x0fListDelayQueues\x12 .dwell.v1.ListDelayQueuesRequest\x1a!.dwell.v1.ListDelayQueuesResponse\x12V\n" +
 	"\x0fGetQueueSamples\x12 .dwell.v1.GetQueueSamplesRequest\x1a!.dwell.v1.GetQueueSamplesResponseBy\n" +
 	"\fcom.dwell.v1B\vQueuesProtoP\x01Z\x1bdwell.example/dwell/dwellv1\xa2\x02\x03DXX\xaa\x02\bDwell.V1\xca\x02\bDwell\\V1\xe2\x02\x14Dwell\\V1\\GPBMetadata\xea\x02\tDwell::V1b\x06proto3"
 
@@ -2701,9 +2702,11 @@ var file_dwell_v1_queues_proto_goTypes = []any{
 	(*QueueHealth)(nil),             // 28: dwell.v1.QueueHealth
 	(*QueueRates)(nil),              // 29: dwell.v1.QueueRates
 	(*ListConsumersRequest)(nil),    // 30: dwell.v1.ListConsumersRequest
-	(*GetQueueSamplesRequest)(nil),  // 31: dwell.v1.GetQueueSamplesRequest
-	(*ListConsumersResponse)(nil),   // 32: dwell.v1.ListConsumersResponse
-	(*GetQueueSamplesResponse)(nil), // 33: dwell.v1.GetQueueSamplesResponse
+	(*ListDelayQueuesRequest)(nil),  // 31: dwell.v1.ListDelayQueuesRequest
+	(*GetQueueSamplesRequest)(nil),  // 32: dwell.v1.GetQueueSamplesRequest
+	(*ListConsumersResponse)(nil),   // 33: dwell.v1.ListConsumersResponse
+	(*ListDelayQueuesResponse)(nil), // 34: dwell.v1.ListDelayQueuesResponse
+	(*GetQueueSamplesResponse)(nil), // 35: dwell.v1.GetQueueSamplesResponse
 }
 var file_dwell_v1_queues_proto_depIdxs = []int32{
 	4,  // 0: dwell.v1.QueueSettings.overflow:type_name -> dwell.v1.Overflow
@@ -2738,16 +2741,18 @@ var file_dwell_v1_queues_proto_depIdxs = []int32{
 	23, // 29: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
 	25, // 30: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
 	30, // 31: dwell.v1.Queues.ListConsumers:input_type -> dwell.v1.ListConsumersRequest
-	31, // 32: dwell.v1.Queues.GetQueueSamples:input_type -> dwell.v1.GetQueueSamplesRequest
-	18, // 33: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
-	20, // 34: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
-	22, // 35: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
-	24, // 36: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
-	26, // 37: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
-	32, // 38: dwell.v1.Queues.ListConsumers:output_type -> dwell.v1.ListConsumersResponse
-	33, // 39: dwell.v1.Queues.GetQueueSamples:output_type -> dwell.v1.GetQueueSamplesResponse
-	33, // [33:40] is the sub-list for method output_type
-	26, // [26:33] is the sub-list for method input_type
+	31, // 32: dwell.v1.Queues.ListDelayQueues:input_type -> dwell.v1.ListDelayQueuesRequest
+	32, // 33: dwell.v1.Queues.GetQueueSamples:input_type -> dwell.v1.GetQueueSamplesRequest
+	18, // 34: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
+	20, // 35: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
+	22, // 36: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
+	24, // 37: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
+	26, // 38: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
+	33, // 39: dwell.v1.Queues.ListConsumers:output_type -> dwell.v1.ListConsumersResponse
+	34, // 40: dwell.v1.Queues.ListDelayQueues:output_type -> dwell.v1.ListDelayQueuesResponse
+	35, // 41: dwell.v1.Queues.GetQueueSamples:output_type -> dwell.v1.GetQueueSamplesResponse
+	34, // [34:42] is the sub-list for method output_type
+	26, // [26:34] is the sub-list for method input_type
 	26, // [26:26] is the sub-list for extension type_name
 	26, // [26:26] is the sub-list for extension extendee
 	0,  // [0:26] is the sub-list for field type_name

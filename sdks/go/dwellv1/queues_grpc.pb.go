@@ -27,6 +27,7 @@ const (
 	Queues_ListQueues_FullMethodName      = "/dwell.v1.Queues/ListQueues"
 	Queues_DescribeQueue_FullMethodName   = "/dwell.v1.Queues/DescribeQueue"
 	Queues_ListConsumers_FullMethodName   = "/dwell.v1.Queues/ListConsumers"
+	Queues_ListDelayQueues_FullMethodName = "/dwell.v1.Queues/ListDelayQueues"
 	Queues_GetQueueSamples_FullMethodName = "/dwell.v1.Queues/GetQueueSamples"
 )
 
@@ -79,6 +80,12 @@ type QueuesClient interface {
 	//
 	// - `NOT_FOUND`: The queue does not exist.
 	ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error)
+	// Lists the delay queues that have messages and may dead-letter them directly or through exchanges to a queue. No
+	// other call on that queue covers these messages. Delay queues that the user may not see are omitted, unless the
+	// user may recall in the given queue.
+	//
+	// A delay queue is an AMQP queue that has never been consumed, and dead-letters its messages when they expire.
+	ListDelayQueues(ctx context.Context, in *ListDelayQueuesRequest, opts ...grpc.CallOption) (*ListDelayQueuesResponse, error)
 	// Gets a queue's depth, rates and lateness during the last hour. Samples are about 15 seconds apart, or more while
 	// the queue is unchanged or the node has hundreds of busy queues. Each replica keeps its own samples in memory, so
 	// they survive a failover, but start again when a node restarts.
@@ -157,6 +164,16 @@ func (c *queuesClient) ListConsumers(ctx context.Context, in *ListConsumersReque
 	return out, nil
 }
 
+func (c *queuesClient) ListDelayQueues(ctx context.Context, in *ListDelayQueuesRequest, opts ...grpc.CallOption) (*ListDelayQueuesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListDelayQueuesResponse)
+	err := c.cc.Invoke(ctx, Queues_ListDelayQueues_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *queuesClient) GetQueueSamples(ctx context.Context, in *GetQueueSamplesRequest, opts ...grpc.CallOption) (*GetQueueSamplesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetQueueSamplesResponse)
@@ -216,6 +233,12 @@ type QueuesServer interface {
 	//
 	// - `NOT_FOUND`: The queue does not exist.
 	ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error)
+	// Lists the delay queues that have messages and may dead-letter them directly or through exchanges to a queue. No
+	// other call on that queue covers these messages. Delay queues that the user may not see are omitted, unless the
+	// user may recall in the given queue.
+	//
+	// A delay queue is an AMQP queue that has never been consumed, and dead-letters its messages when they expire.
+	ListDelayQueues(context.Context, *ListDelayQueuesRequest) (*ListDelayQueuesResponse, error)
 	// Gets a queue's depth, rates and lateness during the last hour. Samples are about 15 seconds apart, or more while
 	// the queue is unchanged or the node has hundreds of busy queues. Each replica keeps its own samples in memory, so
 	// they survive a failover, but start again when a node restarts.
@@ -251,6 +274,9 @@ func (UnimplementedQueuesServer) DescribeQueue(context.Context, *DescribeQueueRe
 }
 func (UnimplementedQueuesServer) ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConsumers not implemented")
+}
+func (UnimplementedQueuesServer) ListDelayQueues(context.Context, *ListDelayQueuesRequest) (*ListDelayQueuesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListDelayQueues not implemented")
 }
 func (UnimplementedQueuesServer) GetQueueSamples(context.Context, *GetQueueSamplesRequest) (*GetQueueSamplesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetQueueSamples not implemented")
@@ -384,6 +410,24 @@ func _Queues_ListConsumers_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Queues_ListDelayQueues_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListDelayQueuesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueuesServer).ListDelayQueues(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Queues_ListDelayQueues_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueuesServer).ListDelayQueues(ctx, req.(*ListDelayQueuesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Queues_GetQueueSamples_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetQueueSamplesRequest)
 	if err := dec(in); err != nil {
@@ -432,6 +476,10 @@ var Queues_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListConsumers",
 			Handler:    _Queues_ListConsumers_Handler,
+		},
+		{
+			MethodName: "ListDelayQueues",
+			Handler:    _Queues_ListDelayQueues_Handler,
 		},
 		{
 			MethodName: "GetQueueSamples",

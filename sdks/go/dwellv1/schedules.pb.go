@@ -1664,7 +1664,16 @@ type ListSchedulesRequest struct {
 	// reaches 1 MiB.
 	PageSize uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` from the previous response, or empty for the first page.
-	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// The headers that a schedule's messages must have, with exactly these values. With this or a condition on the message
+	// ID, only schedules that the user may browse are returned.
+	Headers map[string]string `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The text that the `Message.message_id` of a schedule's messages must start with.
+	MessageIdPrefix string `protobuf:"bytes,6,opt,name=message_id_prefix,json=messageIdPrefix,proto3" json:"message_id_prefix,omitempty"`
+	// The exact `Message.message_id` of a schedule's messages, or empty for any.
+	MessageId string `protobuf:"bytes,7,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
+	// If set, schedules that publish directly to another queue are omitted. Those that publish to an exchange are not.
+	Queue         string `protobuf:"bytes,8,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1716,6 +1725,34 @@ func (x *ListSchedulesRequest) GetPageSize() uint32 {
 func (x *ListSchedulesRequest) GetPageToken() string {
 	if x != nil {
 		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListSchedulesRequest) GetHeaders() map[string]string {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
+func (x *ListSchedulesRequest) GetMessageIdPrefix() string {
+	if x != nil {
+		return x.MessageIdPrefix
+	}
+	return ""
+}
+
+func (x *ListSchedulesRequest) GetMessageId() string {
+	if x != nil {
+		return x.MessageId
+	}
+	return ""
+}
+
+func (x *ListSchedulesRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
 	}
 	return ""
 }
@@ -2023,12 +2060,20 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\vnext_due_ms\x18\x03 \x03(\x03R\tnextDueMs\x12,\n" +
 	"\bnext_due\x18\x04 \x03(\v2\x11.dwell.v1.DueTimeR\anextDue\x12\x1f\n" +
 	"\brevision\x18\x05 \x01(\x06H\x00R\brevision\x88\x01\x01B\v\n" +
-	"\t_revision\"p\n" +
+	"\t_revision\"\xd4\x02\n" +
 	"\x14ListSchedulesRequest\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageTokenJ\x04\b\x01\x10\x02\"q\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12E\n" +
+	"\aheaders\x18\x05 \x03(\v2+.dwell.v1.ListSchedulesRequest.HeadersEntryR\aheaders\x12*\n" +
+	"\x11message_id_prefix\x18\x06 \x01(\tR\x0fmessageIdPrefix\x12\x1d\n" +
+	"\n" +
+	"message_id\x18\a \x01(\tR\tmessageId\x12\x14\n" +
+	"\x05queue\x18\b \x01(\tR\x05queue\x1a:\n" +
+	"\fHeadersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x01\x10\x02\"q\n" +
 	"\x15ListSchedulesResponse\x120\n" +
 	"\tschedules\x18\x01 \x03(\v2\x12.dwell.v1.ScheduleR\tschedules\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"q\n" +
@@ -2093,7 +2138,7 @@ func file_dwell_v1_schedules_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_schedules_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_dwell_v1_schedules_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_dwell_v1_schedules_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_dwell_v1_schedules_proto_goTypes = []any{
 	(Overlap)(0),                     // 0: dwell.v1.Overlap
 	(Misfire)(0),                     // 1: dwell.v1.Misfire
@@ -2123,7 +2168,8 @@ var file_dwell_v1_schedules_proto_goTypes = []any{
 	(*ListSchedulesResponse)(nil),    // 25: dwell.v1.ListSchedulesResponse
 	(*PreviewScheduleRequest)(nil),   // 26: dwell.v1.PreviewScheduleRequest
 	(*PreviewScheduleResponse)(nil),  // 27: dwell.v1.PreviewScheduleResponse
-	(*PublishMessage)(nil),           // 28: dwell.v1.PublishMessage
+	nil,                              // 28: dwell.v1.ListSchedulesRequest.HeadersEntry
+	(*PublishMessage)(nil),           // 29: dwell.v1.PublishMessage
 }
 var file_dwell_v1_schedules_proto_depIdxs = []int32{
 	5,  // 0: dwell.v1.ScheduleDefinition.cron:type_name -> dwell.v1.Cron
@@ -2131,7 +2177,7 @@ var file_dwell_v1_schedules_proto_depIdxs = []int32{
 	8,  // 2: dwell.v1.ScheduleDefinition.dates:type_name -> dwell.v1.Dates
 	6,  // 3: dwell.v1.ScheduleDefinition.calendar_interval:type_name -> dwell.v1.CalendarInterval
 	1,  // 4: dwell.v1.ScheduleDefinition.misfire:type_name -> dwell.v1.Misfire
-	28, // 5: dwell.v1.ScheduleDefinition.message:type_name -> dwell.v1.PublishMessage
+	29, // 5: dwell.v1.ScheduleDefinition.message:type_name -> dwell.v1.PublishMessage
 	0,  // 6: dwell.v1.ScheduleDefinition.overlap:type_name -> dwell.v1.Overlap
 	2,  // 7: dwell.v1.Cron.dialect:type_name -> dwell.v1.CronDialect
 	3,  // 8: dwell.v1.Firing.outcome:type_name -> dwell.v1.FiringOutcome
@@ -2142,30 +2188,31 @@ var file_dwell_v1_schedules_proto_depIdxs = []int32{
 	11, // 13: dwell.v1.DescribeScheduleResponse.schedule:type_name -> dwell.v1.Schedule
 	9,  // 14: dwell.v1.DescribeScheduleResponse.history:type_name -> dwell.v1.Firing
 	10, // 15: dwell.v1.DescribeScheduleResponse.next_due:type_name -> dwell.v1.DueTime
-	11, // 16: dwell.v1.ListSchedulesResponse.schedules:type_name -> dwell.v1.Schedule
-	4,  // 17: dwell.v1.PreviewScheduleRequest.definition:type_name -> dwell.v1.ScheduleDefinition
-	10, // 18: dwell.v1.PreviewScheduleResponse.next_due:type_name -> dwell.v1.DueTime
-	12, // 19: dwell.v1.Schedules.DeclareSchedule:input_type -> dwell.v1.DeclareScheduleRequest
-	14, // 20: dwell.v1.Schedules.DeleteSchedule:input_type -> dwell.v1.DeleteScheduleRequest
-	16, // 21: dwell.v1.Schedules.PauseSchedule:input_type -> dwell.v1.PauseScheduleRequest
-	18, // 22: dwell.v1.Schedules.ResumeSchedule:input_type -> dwell.v1.ResumeScheduleRequest
-	20, // 23: dwell.v1.Schedules.TriggerSchedule:input_type -> dwell.v1.TriggerScheduleRequest
-	22, // 24: dwell.v1.Schedules.DescribeSchedule:input_type -> dwell.v1.DescribeScheduleRequest
-	24, // 25: dwell.v1.Schedules.ListSchedules:input_type -> dwell.v1.ListSchedulesRequest
-	26, // 26: dwell.v1.Schedules.PreviewSchedule:input_type -> dwell.v1.PreviewScheduleRequest
-	13, // 27: dwell.v1.Schedules.DeclareSchedule:output_type -> dwell.v1.DeclareScheduleResponse
-	15, // 28: dwell.v1.Schedules.DeleteSchedule:output_type -> dwell.v1.DeleteScheduleResponse
-	17, // 29: dwell.v1.Schedules.PauseSchedule:output_type -> dwell.v1.PauseScheduleResponse
-	19, // 30: dwell.v1.Schedules.ResumeSchedule:output_type -> dwell.v1.ResumeScheduleResponse
-	21, // 31: dwell.v1.Schedules.TriggerSchedule:output_type -> dwell.v1.TriggerScheduleResponse
-	23, // 32: dwell.v1.Schedules.DescribeSchedule:output_type -> dwell.v1.DescribeScheduleResponse
-	25, // 33: dwell.v1.Schedules.ListSchedules:output_type -> dwell.v1.ListSchedulesResponse
-	27, // 34: dwell.v1.Schedules.PreviewSchedule:output_type -> dwell.v1.PreviewScheduleResponse
-	27, // [27:35] is the sub-list for method output_type
-	19, // [19:27] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	28, // 16: dwell.v1.ListSchedulesRequest.headers:type_name -> dwell.v1.ListSchedulesRequest.HeadersEntry
+	11, // 17: dwell.v1.ListSchedulesResponse.schedules:type_name -> dwell.v1.Schedule
+	4,  // 18: dwell.v1.PreviewScheduleRequest.definition:type_name -> dwell.v1.ScheduleDefinition
+	10, // 19: dwell.v1.PreviewScheduleResponse.next_due:type_name -> dwell.v1.DueTime
+	12, // 20: dwell.v1.Schedules.DeclareSchedule:input_type -> dwell.v1.DeclareScheduleRequest
+	14, // 21: dwell.v1.Schedules.DeleteSchedule:input_type -> dwell.v1.DeleteScheduleRequest
+	16, // 22: dwell.v1.Schedules.PauseSchedule:input_type -> dwell.v1.PauseScheduleRequest
+	18, // 23: dwell.v1.Schedules.ResumeSchedule:input_type -> dwell.v1.ResumeScheduleRequest
+	20, // 24: dwell.v1.Schedules.TriggerSchedule:input_type -> dwell.v1.TriggerScheduleRequest
+	22, // 25: dwell.v1.Schedules.DescribeSchedule:input_type -> dwell.v1.DescribeScheduleRequest
+	24, // 26: dwell.v1.Schedules.ListSchedules:input_type -> dwell.v1.ListSchedulesRequest
+	26, // 27: dwell.v1.Schedules.PreviewSchedule:input_type -> dwell.v1.PreviewScheduleRequest
+	13, // 28: dwell.v1.Schedules.DeclareSchedule:output_type -> dwell.v1.DeclareScheduleResponse
+	15, // 29: dwell.v1.Schedules.DeleteSchedule:output_type -> dwell.v1.DeleteScheduleResponse
+	17, // 30: dwell.v1.Schedules.PauseSchedule:output_type -> dwell.v1.PauseScheduleResponse
+	19, // 31: dwell.v1.Schedules.ResumeSchedule:output_type -> dwell.v1.ResumeScheduleResponse
+	21, // 32: dwell.v1.Schedules.TriggerSchedule:output_type -> dwell.v1.TriggerScheduleResponse
+	23, // 33: dwell.v1.Schedules.DescribeSchedule:output_type -> dwell.v1.DescribeScheduleResponse
+	25, // 34: dwell.v1.Schedules.ListSchedules:output_type -> dwell.v1.ListSchedulesResponse
+	27, // 35: dwell.v1.Schedules.PreviewSchedule:output_type -> dwell.v1.PreviewScheduleResponse
+	28, // [28:36] is the sub-list for method output_type
+	20, // [20:28] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_schedules_proto_init() }
@@ -2191,7 +2238,7 @@ func file_dwell_v1_schedules_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_schedules_proto_rawDesc), len(file_dwell_v1_schedules_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
