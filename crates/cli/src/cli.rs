@@ -100,8 +100,9 @@ pub enum Command {
     Retry(mutate::RetryArguments),
     /// Move messages to another queue
     ///
-    /// Messages keep their due time and deadline, and get all their attempts. --all and filters select failed and
-    /// retained messages only with --state or --error-group. To return dead letters to their queues, use `dwell retry`.
+    /// Messages keep their due time and deadline, and get all their attempts. Failed and retained messages are
+    /// selected only by sequence number, --state or --error-group. To return dead letters to their queues, use
+    /// `dwell retry`.
     #[command(after_help = mutate::RETRY_EXIT_STATUS)]
     Move(mutate::MoveArguments),
     /// Show a message with its state and history, without consuming it

@@ -86,10 +86,11 @@ async fn retry_returns_dead_letters_and_says_where_they_are() {
 async fn move_takes_failed_messages_only_on_request() {
     let (_cluster, shell) = start("").await;
     shell.run_ok("queue declare review").await;
-    for selector in ["--state failed", "--id a"] {
+    for selector in ["1", "--state failed"] {
         shell.run_ok("publish jobs --body x --id a").await;
         shell.run_ok("receive jobs --wait 30s --reject").await;
         shell.run_failing("move jobs --all --to-queue review", "--state failed").await;
+        shell.run_failing("move jobs --id a --to-queue review", "sequence number").await;
         shell.run_ok(&format!("move jobs {selector} --to-queue review")).await;
     }
     assert_eq!(shell.query("browse review --state ready").await.len(), 2);
