@@ -106,6 +106,8 @@ export function encodeMessage(
       expiresAtMs: epochMilliseconds(expiresAt, "expiresAt"),
       fromXDelay: false,
       zeroTtl: false,
+      wasHeld: false,
+      wasReceived: false,
     },
     onConflict: onConflict && {
       action: enumValue(ConflictAction, onConflict, "onConflict"),
