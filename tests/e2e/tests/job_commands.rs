@@ -86,8 +86,9 @@ async fn retry_returns_dead_letters_and_says_where_they_are() {
 async fn move_takes_failed_messages_only_on_request() {
     let (_cluster, shell) = start("").await;
     shell.run_ok("queue declare review").await;
-    for selector in ["1", "--state failed"] {
-        shell.run_ok("publish jobs --body x --id a").await;
+    for is_by_sequence in [true, false] {
+        let published = shell.query("publish jobs --body x --id a").await;
+        let selector = if is_by_sequence { published[0]["sequence"].to_string() } else { "--state failed".to_owned() };
         shell.run_ok("receive jobs --wait 30s --reject").await;
         shell.run_failing("move jobs --all --to-queue review", "--state failed").await;
         shell.run_failing("move jobs --id a --to-queue review", "sequence number").await;
