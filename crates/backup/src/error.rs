@@ -89,6 +89,14 @@ pub enum Error {
         /// A description of the problem.
         reason: String,
     },
+    /// A chunk is intact, but this version of Dwell cannot restore its rows.
+    #[error("{object} is intact, but cannot be restored: {reason}")]
+    Unusable {
+        /// The object's URL or path.
+        object: String,
+        /// A description of the problem.
+        reason: String,
+    },
     /// An object is intact, but has an unknown format.
     #[error("{object} has the unsupported format {version}; use a newer version of Dwell")]
     Unsupported {

@@ -1,5 +1,6 @@
 //! Opens a repository, and offers its operations.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -108,12 +109,19 @@ impl Repository {
         backups::prune(&self.objects, retention).await
     }
 
-    /// Downloads and checks one backup, or else all backups and the archive.
+    /// Downloads and checks one backup, or else all backups and the archive. Chunks are opaque to this crate, so
+    /// `check_chunk` decides whether each can be restored.
     ///
     /// # Errors
-    /// Names the first object that is missing, corrupt or foreign. A gap that the cluster has recorded is not an error.
-    pub async fn verify(&self, backup_id: Option<&str>) -> Result<Verified> {
-        verify::verify(&self.objects, backup_id).await
+    /// Names the first object that is missing, corrupt, foreign or unusable. A gap that the cluster has recorded is not
+    /// an error.
+    pub async fn verify<E: Display>(
+        &self,
+        backup_id: Option<&str>,
+        check_chunk: impl Fn(&Bytes) -> std::result::Result<(), E> + Sync,
+    ) -> Result<Verified> {
+        let check = |chunk: &Bytes| check_chunk(chunk).err().map(|error| error.to_string());
+        verify::verify(&self.objects, backup_id, &check).await
     }
 
     /// Returns the times that each namespace was archived for, or why they cannot be read. Only

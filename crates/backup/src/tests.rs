@@ -29,6 +29,11 @@ async fn directory() -> (Repository, tempfile::TempDir) {
     (Repository::open_or_create(&root.path().to_str().unwrap().parse().unwrap(), None).await.unwrap(), root)
 }
 
+/// Accepts every chunk, because those of these tests are not rows.
+fn any_chunk(_: &Bytes) -> std::result::Result<(), std::convert::Infallible> {
+    Ok(())
+}
+
 fn at(index: u64) -> Position {
     Position { term: 1, node_id: 1, index }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use futures::TryStreamExt as _;
 use prost::Message as _;
 
@@ -23,7 +24,10 @@ pub struct Verified {
     pub bytes: u64,
 }
 
-pub(crate) async fn verify(objects: &Objects, backup_id: Option<&str>) -> Result<Verified> {
+/// A function that returns why an intact chunk cannot be restored, if it cannot.
+type ChunkCheck<'a> = &'a (dyn Fn(&Bytes) -> Option<String> + Sync);
+
+pub(crate) async fn verify(objects: &Objects, backup_id: Option<&str>, check: ChunkCheck<'_>) -> Result<Verified> {
     let backups = match backup_id {
         Some(id) => vec![backups::read(objects, id).await?],
         None => backups::all(objects).await?,
@@ -35,9 +39,9 @@ pub(crate) async fn verify(objects: &Objects, backup_id: Option<&str>) -> Result
         used.extend(backup.bases.iter().flat_map(|base| chunks::used_by(names::BACKUPS, base)));
         verified.backups.push(backup.id);
     }
-    verified.check_chunks(objects, used).await?;
+    verified.check_chunks(objects, used, check).await?;
     if backup_id.is_none() {
-        verified.check_archive(objects).await?;
+        verified.check_archive(objects, check).await?;
     }
     if verified.objects == 0 {
         return Err(Error::Empty { location: objects.location.to_string() });
@@ -51,15 +55,19 @@ impl Verified {
         self.bytes += size_bytes as u64;
     }
 
-    async fn check_chunks(&mut self, objects: &Objects, names: BTreeSet<String>) -> Result<()> {
-        let mut chunks = chunks::download(objects, names.into_iter().collect());
-        while let Some(chunk) = chunks.try_next().await? {
+    async fn check_chunks(&mut self, objects: &Objects, names: BTreeSet<String>, check: ChunkCheck<'_>) -> Result<()> {
+        let mut chunks = chunks::download(objects, names.iter().cloned().collect());
+        for name in names {
+            let chunk = chunks.try_next().await?.ok_or_else(|| objects.missing(&name))?;
+            if let Some(reason) = check(&chunk) {
+                return Err(Error::Unusable { object: objects.location.url(&name), reason });
+            }
             self.count(chunk.len());
         }
         Ok(())
     }
 
-    async fn check_archive(&mut self, objects: &Objects) -> Result<()> {
+    async fn check_archive(&mut self, objects: &Objects, check: ChunkCheck<'_>) -> Result<()> {
         for listed in objects.list(names::STATUSES).await? {
             objects.get(&listed.name).await.map_err(|error| error.with_remedy("it holds no data, so delete it"))?;
         }
@@ -72,7 +80,7 @@ impl Verified {
         for group_id in groups {
             while objects.written(&names::expired(group_id)).await?.is_none() {
                 let history = History::list(objects, group_id).await?;
-                let outcome = self.check_group(&history, statuses.get(&group_id).copied()).await;
+                let outcome = self.check_group(&history, statuses.get(&group_id).copied(), check).await;
                 if matches!(outcome, Ok(None)) {
                     break;
                 }
@@ -91,7 +99,12 @@ impl Verified {
     }
 
     /// Checks a group. Returns damage that lies in a gap, and fails with any other.
-    async fn check_group(&mut self, history: &History, status: Option<GroupStatus>) -> Result<Option<Error>> {
+    async fn check_group(
+        &mut self,
+        history: &History,
+        status: Option<GroupStatus>,
+        check: ChunkCheck<'_>,
+    ) -> Result<Option<Error>> {
         let (objects, group_id) = (&history.objects, history.group_id);
         let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None::<ArchivedBase>);
         let (mut damaged_gaps, mut in_gap) = (Vec::new(), None);
@@ -138,7 +151,7 @@ impl Verified {
             }
             cursor.advance(segment)?;
         }
-        self.check_chunks(objects, used).await?;
+        self.check_chunks(objects, used, check).await?;
         Ok(in_gap)
     }
 }

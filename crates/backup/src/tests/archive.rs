@@ -70,7 +70,7 @@ async fn only_one_cluster_writes_an_archive() {
 async fn a_corrupt_status_stops_neither_archiving_nor_a_restore() {
     let (repository, archive, store) = archived().await;
     store.put(&names::status(1).into(), "damaged".into()).await.unwrap();
-    assert_names(repository.verify(None).await, &names::status(1));
+    assert_names(repository.verify(None, any_chunk).await, &names::status(1));
     assert!(archive.statuses().await.unwrap().is_empty());
     assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "1 2 3 4 5 6 7 at 70");
     back_up(&repository, 7, 1, 8).await;
@@ -81,14 +81,14 @@ async fn a_corrupt_status_stops_neither_archiving_nor_a_restore() {
 async fn verification_tells_a_lost_namespace_from_an_expired_one() {
     let (repository, archive, _) = archived().await;
     archive.write_status(2, vec![GroupStatus { group_id: 2, index: 2, recovery_point_ms: 20 }]).await.unwrap();
-    assert_names(repository.verify(None).await, &names::bases(2));
+    assert_names(repository.verify(None, any_chunk).await, &names::bases(2));
     add_base(&archive, 2, 2, true).await;
     for _ in 0..2 {
         archive.prune_deleted(2, Duration::ZERO).await.unwrap();
         report(&archive, 7, 75).await;
     }
     assert_eq!(archive.groups().await.unwrap(), [1]);
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 }
 
 #[tokio::test]
@@ -147,7 +147,7 @@ async fn a_lost_or_corrupt_segment_is_named() {
             store.put(&name.as_str().into(), "damaged".into()).await.unwrap();
         }
         assert_names(restore(&repository, Target::Latest).await, &name);
-        assert_names(repository.verify(None).await, &name);
+        assert_names(repository.verify(None, any_chunk).await, &name);
         if first == 4 {
             assert_eq!(restore(&repository, Target::Time(25)).await.unwrap(), "1 2 3 at 25");
         }
@@ -186,7 +186,7 @@ async fn a_gap_is_listed_and_cannot_be_restored() {
     assert_eq!(repository.archive_ranges().await.unwrap()[0].ranges, [10..=75, 200..=300]);
     assert!(matches!(repository.plan(&Target::Time(100)).await, Err(Error::NotCovered { .. })));
     assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "20 21 at 300");
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 }
 
 #[tokio::test]
@@ -204,10 +204,10 @@ async fn a_corrupt_end_becomes_a_gap_and_is_kept_until_it_expires() {
     assert_eq!(repository.archive_ranges().await.unwrap()[0].ranges, [10..=50, 80..=85]);
     assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "8 at 85");
     assert_names(restore(&repository, Target::Time(60)).await, &name);
-    assert_names(repository.verify(None).await, &name);
+    assert_names(repository.verify(None, any_chunk).await, &name);
 
     archive.prune(1, Duration::ZERO).await.unwrap();
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 }
 
 #[tokio::test]
@@ -217,9 +217,9 @@ async fn damage_in_a_gap_does_not_hide_later_damage() {
     store.put(&names::segment(1, 8).into(), "corrupt".into()).await.unwrap();
     add_base(&archive, 1, 10, true).await;
     append_all(&archive, vec![segment(11, 11), segment(12, 12)]).await.unwrap();
-    assert_names(repository.verify(None).await, &names::segment(1, 8));
+    assert_names(repository.verify(None, any_chunk).await, &names::segment(1, 8));
     store.delete(&names::segment(1, 11).into()).await.unwrap();
-    assert_names(repository.verify(None).await, &names::segment(1, 11));
+    assert_names(repository.verify(None, any_chunk).await, &names::segment(1, 11));
 }
 
 #[tokio::test]
@@ -247,7 +247,7 @@ async fn an_emptied_location_gets_a_new_archive_that_has_one_owner() {
         add_base(&archive, 1, 10, true).await;
         assert_eq!(head(&archive).await, 10);
         assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "10 at 100");
-        repository.verify(None).await.unwrap();
+        repository.verify(None, any_chunk).await.unwrap();
     }
 }
 
@@ -300,7 +300,7 @@ async fn pruning_keeps_a_base_and_the_log_after_it() {
         assert_eq!(archive.prune(1, Duration::ZERO).await.unwrap().objects, deleted);
         assert_eq!(restore(&repository, Target::Latest).await.unwrap(), restored);
         assert_eq!(head(&archive).await, 7);
-        repository.verify(None).await.unwrap();
+        repository.verify(None, any_chunk).await.unwrap();
     }
 }
 

@@ -39,10 +39,10 @@ async fn a_stored_chunk_is_not_sent_again_unless_it_is_lost() {
     assert_eq!(store.head(&path).await.unwrap(), before);
 
     store.delete(&path).await.unwrap();
-    assert_names(repository.verify(None).await, &name);
+    assert_names(repository.verify(None, any_chunk).await, &name);
     assert_names(restore(&repository, Target::Latest).await, &name);
     back_up(&repository, 7, 1, 5).await;
-    assert_eq!(repository.verify(None).await.unwrap().backups.len(), 3);
+    assert_eq!(repository.verify(None, any_chunk).await.unwrap().backups.len(), 3);
 }
 
 #[tokio::test]
@@ -58,7 +58,7 @@ async fn backups_of_another_cluster_or_of_one_namespace_displace_nothing() {
     assert_eq!(repository.prune_backups(Retention { keep: 1, keep_within: DAY }).await.unwrap().objects, 0);
     let pruned = repository.prune_backups(Retention::default()).await.unwrap();
     assert_eq!((pruned.backups, pruned.objects), (vec![old.id], 2));
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn pruning_keeps_the_chunks_that_a_running_backup_relies_on() {
     repository.commit_backup(writer, Backup { cluster_id: 7, bases, ..Backup::default() }).await.unwrap();
     repository.begin_backup().await.unwrap().abandon().await;
     assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 }
 
 #[tokio::test]
@@ -83,9 +83,9 @@ async fn a_new_backup_replaces_a_corrupt_chunk() {
     let (directory, root) = directory().await;
     write_old(&root.path().join(first_chunk(back_up(&directory, 7, 1, 3).await)));
     for repository in [bucket, directory] {
-        repository.verify(None).await.unwrap_err();
+        repository.verify(None, any_chunk).await.unwrap_err();
         back_up(&repository, 7, 1, 4).await;
-        repository.verify(None).await.unwrap();
+        repository.verify(None, any_chunk).await.unwrap();
     }
 }
 
@@ -111,7 +111,7 @@ async fn pruning_deletes_what_a_crashed_backup_left() {
     left.iter().for_each(|path| write_old(path));
     assert!(!repository.prune_backups(Retention::default()).await.unwrap().deferred);
     assert_eq!((running.exists(), left.map(|path| path.exists())), (true, [false; 3]));
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 }
 
 #[tokio::test]

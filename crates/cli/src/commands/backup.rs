@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use dwell_admin::backup::{Created, PROGRESS_INTERVAL};
 use dwell_admin::plural;
 use dwell_backup::{Backup, Key, Location, Repository, Retention};
+use dwell_storage::state::verify_chunk;
 use serde_json::json;
 
 use self::restore::{RestoreArguments, open};
@@ -134,7 +135,7 @@ fn show_created(format: OutputFormat, created: &Created) -> anyhow::Result<()> {
 }
 
 async fn verify(format: OutputFormat, repository: &Repository, backup: Option<&str>) -> anyhow::Result<()> {
-    let mut verifying = std::pin::pin!(repository.verify(backup));
+    let mut verifying = std::pin::pin!(repository.verify(backup, verify_chunk));
     let verified = loop {
         if let Ok(verified) = tokio::time::timeout(PROGRESS_INTERVAL, &mut verifying).await {
             break verified;

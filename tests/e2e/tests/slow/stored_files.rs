@@ -9,7 +9,7 @@ use dwell_test_support::environment::{READY_TIMEOUT, until};
 use dwell_test_support::golden;
 
 use crate::command_line::Shell;
-use crate::slow::backup::{Fresh, create};
+use crate::slow::backup::{Fresh, backup, create};
 
 const FILE: &str = "node.tar.gz";
 
@@ -24,8 +24,8 @@ fn directory_of(node: &Fresh) -> PathBuf {
     directory
 }
 
-fn tar(directory: &Path, arguments: &[&str]) {
-    let file = golden::path(FILE);
+fn tar(file: &str, directory: &Path, arguments: &[&str]) {
+    let file = golden::path(file);
     let status = Command::new("tar").current_dir(directory).arg("-zf").arg(file).args(arguments).status();
     assert!(status.unwrap().success());
 }
@@ -50,7 +50,7 @@ async fn record() {
     })
     .await;
     node.cluster.kill_all().await.unwrap();
-    tar(&directory, &["-c", "--exclude=server.log", "."]);
+    tar(FILE, &directory, &["-c", "--exclude=server.log", "."]);
 }
 
 async fn start_and_check(node: &Fresh) {
@@ -69,11 +69,22 @@ async fn a_recorded_data_directory_backup_and_archive_keep_their_messages() {
     }
     let node = Fresh::new(1);
     let directory = directory_of(&node);
-    tar(&directory, &["-x", "--no-same-owner"]);
+    tar(FILE, &directory, &["-x", "--no-same-owner"]);
     start_and_check(&node).await;
     for repository in ["backup", "archive"] {
         let restored = Fresh::new(1);
         restored.restore(&directory.join(repository), 1).await.unwrap();
         start_and_check(&restored).await;
+    }
+}
+
+#[tokio::test]
+async fn a_backup_that_cannot_be_restored_does_not_verify() {
+    let directory = tempfile::tempdir().unwrap();
+    tar("backup-0.3.0.tar.gz", directory.path(), &["-x", "--no-same-owner"]);
+    let verified = backup(&["verify", directory.path().to_str().unwrap()]).await;
+    let restored = Fresh::new(1).restore(directory.path(), 1).await;
+    for error in [verified.unwrap_err(), restored.unwrap_err()] {
+        assert!(error.contains("format 28"), "{error}");
     }
 }

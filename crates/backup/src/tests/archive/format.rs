@@ -30,6 +30,6 @@ async fn a_recorded_repository_is_restored() {
     let repository = Repository::initialize(objects, Some(&Key::new(b"key"))).await.unwrap();
     assert_eq!(repository.claimant().await.unwrap(), Some(CLAIM));
     assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "1 2 3 4 5 6 7 8 9 10 at 105");
-    let id = repository.verify(None).await.unwrap().backups.remove(0);
+    let id = repository.verify(None, any_chunk).await.unwrap().backups.remove(0);
     assert_eq!(restore(&repository, Target::Backup(id)).await.unwrap(), "3 at 30");
 }

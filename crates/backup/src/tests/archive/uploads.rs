@@ -26,7 +26,7 @@ async fn uploads_overlap_and_an_interruption_leaves_no_hole() {
     tokio::time::timeout(latency * 3 / 2, append_all(&slow, backlog())).await.unwrap_err();
     assert_eq!((head(&archive).await, count_detached(&store).await), (8, 3));
     assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "1 2 3 4 5 6 7 8 at 80");
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 
     // Another replica cuts the log differently, but shares the last segment.
     let appended = append_all(&archive, vec![segment(9, 9), segment(10, 12), segment(13, 13)]).await;
@@ -37,7 +37,7 @@ async fn uploads_overlap_and_an_interruption_leaves_no_hole() {
         archive.prune(1, Duration::ZERO).await.unwrap();
         assert_eq!(count_detached(&store).await, kept);
         assert_eq!(restore(&repository, Target::Latest).await.unwrap(), restored);
-        repository.verify(None).await.unwrap();
+        repository.verify(None, any_chunk).await.unwrap();
     }
 }
 
@@ -47,7 +47,7 @@ async fn an_overtaken_writer_appends_nothing_further() {
     append_all(&archive, vec![segment(8, 8), segment(9, 9)]).await.unwrap();
     assert_eq!(append_all(&archive, backlog()).await.unwrap(), [Some(8), None, None, None]);
     assert_eq!(head(&archive).await, 9);
-    repository.verify(None).await.unwrap();
+    repository.verify(None, any_chunk).await.unwrap();
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn a_lost_detached_segment_is_reported_and_earlier_times_remain() {
     let (repository, archive, store) = archived().await;
     append_all(&archive, backlog()).await.unwrap();
     store.delete(&names::detached_segment(1, 13, 13).into()).await.unwrap();
-    assert_names(repository.verify(None).await, &names::segment(1, 13));
+    assert_names(repository.verify(None, any_chunk).await, &names::segment(1, 13));
     assert_names(restore(&repository, Target::Latest).await, &names::segment(1, 13));
     assert_eq!(restore(&repository, Target::Time(95)).await.unwrap(), "1 2 3 4 5 6 7 8 9 10 at 95");
 }
