@@ -4,9 +4,8 @@
 //! command only when every member supports the command's [format](Command::format). Applying the first command in a
 //! newer format *adopts* that format. A node that does not support the format can then no longer open the data.
 //!
-//! A released format is frozen: its commands keep their encoding and their effect. A change takes the place of
-//! [`NEXT_FORMAT`], and [`Command::format`] returns that format for the commands that depend on the change. That
-//! includes a command that only sets a new field, which an older node would silently ignore.
+//! A released format is frozen: its commands keep their encoding and their effect. Before 1.0, any change raises
+//! [`COMMAND_FORMAT`], and is reached by backup and restore. No rule of the state machine depends on the format.
 
 use super::cluster::Identify;
 use super::kind::Command;

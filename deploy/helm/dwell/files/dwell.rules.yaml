@@ -188,7 +188,7 @@ groups:
           description: The data was discarded and sent again. The network between the nodes is faulty.
           runbook_url: docs/operations/runbooks.md#dwellpeerdatacorrupted
 
-      # A rolling upgrade should finish within hours. Until it does, calls that need the new command format fail.
+      # A rolling upgrade should finish within hours.
       - alert: DwellVersionsDiffer
         expr: count by (job, cluster) (count by (job, cluster, version, command_format) (dwell_build_info)) > 1
         for: 6h
