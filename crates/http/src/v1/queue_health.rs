@@ -160,7 +160,7 @@ struct DelayQueues {
 
 /// List delay queues
 ///
-/// Returns the AMQP queues that have never been consumed, and whose messages wait to expire to a dead-letter target. No
+/// Returns the AMQP queues that have never had workers, and whose messages wait to expire to a dead-letter target. No
 /// request to that target covers these messages.
 #[utoipa::path(
     get, path = "/delay-queues", tag = "Queues", params(DelayQueuesQuery),

@@ -1,13 +1,11 @@
 //! Finds the *delay queues*, in which AMQP clients let messages expire in order to dead-letter them to a work queue.
 
-use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::core::Machine;
 use super::views::ids_by_prefix;
 use crate::command::{DeadLetter, ExchangeKind};
 use crate::limits::ROUTING_COST_MAX;
-use crate::routing::{Destination, Headers};
 use crate::state::Queue;
 use crate::store::{StoreRead, StoreResult};
 
@@ -25,9 +23,6 @@ pub struct DelayQueue {
     pub messages: u64,
 }
 
-/// The exchanges that have a route to a queue, by name.
-type Upstream<'a> = BTreeMap<&'a str, ExchangeKind>;
-
 impl Machine {
     /// Returns the next delay queues that have messages and whose names follow `after` and pass `filter`, and the name
     /// after which to continue, if any. With a `target`, returns only those that may dead-letter to that queue. The
@@ -44,7 +39,6 @@ impl Machine {
             Some(None) => return Ok((Vec::new(), None)),
             found => found.flatten(),
         };
-        let upstream = LazyCell::new(|| target.map(|target| self.exchanges_to(target)).unwrap_or_default());
         let mut found = Vec::new();
         let mut cost = 0;
         for (position, id) in ids_by_prefix(queues.names(), "", after, |_| true).enumerate() {
@@ -53,7 +47,7 @@ impl Machine {
             if messages > 0
                 && queue.may_delay()
                 && filter(&queue.name)
-                && target.is_none_or(|target| self.may_feed(queue, target, &upstream, &mut cost))
+                && target.is_none_or(|target| self.may_feed(queue, target, &mut cost))
                 && has_expiring_messages(store, queue, &mut cost)?
             {
                 found.push(DelayQueue { name: queue.name.clone(), messages });
@@ -65,36 +59,54 @@ impl Machine {
         Ok((found, None))
     }
 
-    fn exchanges_to(&self, queue: &Queue) -> Upstream<'_> {
-        let declarations = self.state.topology.upstream(Destination::Queue(queue.id)).map(|it| &it.record.declaration);
-        declarations.map(|it| (it.exchange.as_str(), it.kind())).collect()
+    /// Returns whether a dead letter of `source` can reach `target`, also through further delay queues. If that
+    /// depends on the message, or costs too much to find out, it can.
+    fn may_feed(&self, source: &Queue, target: &Queue, cost: &mut usize) -> bool {
+        if source.id == target.id {
+            return false;
+        }
+        let cost_max = *cost + ROUTING_COST_MAX;
+        let mut seen = BTreeSet::from([source.id]);
+        let mut pending = vec![source];
+        while let Some(queue) = pending.pop() {
+            let Some(next) = self.dead_letter_targets(queue, cost) else { return true };
+            *cost += 1 + next.len();
+            if next.contains(&target.id) || *cost >= cost_max {
+                return true;
+            }
+            // A dead letter loses its own TTL, so only a queue's TTL passes it on.
+            let next = next.into_iter().filter(|id| seen.insert(*id)).map(|id| &self.state.queues[id]);
+            pending.extend(next.filter(|queue| queue.may_delay() && queue.settings().message_ttl_ms > 0));
+        }
+        false
     }
 
-    /// Returns whether a dead letter of `source` can reach `target`. If that depends on the message, it can.
-    fn may_feed(&self, source: &Queue, target: &Queue, upstream: &Upstream<'_>, cost: &mut usize) -> bool {
+    /// Returns the IDs of the queues that a dead letter of `source` can reach in one step, or `None` if any can.
+    fn dead_letter_targets(&self, source: &Queue, cost: &mut usize) -> Option<BTreeSet<u64>> {
         let topology = &self.state.topology;
-        let Some(DeadLetter { exchange, routing_key }) = &source.settings().dead_letter else { return false };
+        let named = |name: &str| self.state.queues.find(name).map(|queue| queue.id);
+        let mut targets = BTreeSet::new();
+        let Some(DeadLetter { exchange, routing_key }) = &source.settings().dead_letter else { return Some(targets) };
         match (exchange.as_str(), routing_key) {
-            _ if source.id == target.id => false,
-            ("", Some(key)) => *key == target.name,
+            ("", Some(key)) => targets.extend(named(key)),
             // A message keeps the key with which it arrived, and only a direct exchange determines that key.
-            ("", None) => topology.bindings_to_queue(source.id, 0).any(|(_, binding)| {
-                *cost += 1;
-                let is_direct =
-                    topology.declaration(&binding.exchange).is_some_and(|it| it.kind() == ExchangeKind::Direct);
-                !is_direct || binding.routing_key == target.name
-            }),
-            (exchange, _) if !upstream.contains_key(exchange) => false,
-            (_, None) => true,
-            (exchange, Some(key)) => {
+            ("", None) => {
+                for (_, binding) in topology.bindings_to_queue(source.id, 0) {
+                    *cost += 1;
+                    if topology.declaration(&binding.exchange)?.kind() != ExchangeKind::Direct {
+                        return None;
+                    }
+                    targets.extend(named(&binding.routing_key));
+                }
+            }
+            (exchange, key) => {
+                let Some(first) = topology.find(exchange) else { return Some(targets) };
                 let mut budget = ROUTING_COST_MAX;
-                let routed = topology.route(exchange, &[key], Headers::NONE, &mut budget, |_| None);
-                *cost += ROUTING_COST_MAX - budget + upstream.len();
-                let reads_message =
-                    |kind: &ExchangeKind| matches!(kind, ExchangeKind::Headers | ExchangeKind::ConsistentHash);
-                routed.ok().is_none_or(|queues| queues.contains(&target.id)) || upstream.values().any(reads_message)
+                targets = topology.possible_targets(first, key.as_deref(), &mut budget);
+                *cost += ROUTING_COST_MAX - budget;
             }
         }
+        Some(targets)
     }
 }
 

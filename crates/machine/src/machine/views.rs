@@ -36,7 +36,7 @@ pub struct QueueView {
     pub has_suspect: bool,
     /// Whether a consumer gets no messages so that it becomes idle for such a message.
     pub is_draining: bool,
-    /// Whether this is an AMQP queue that has never been consumed, and whose messages expire to a dead-letter target.
+    /// Whether this is an AMQP queue that has never had workers, and whose messages expire to a dead-letter target.
     pub is_delay_queue: bool,
     /// Whether the queue has a signing secret.
     pub push_signed: bool,

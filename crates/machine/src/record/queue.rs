@@ -177,6 +177,9 @@ pub(crate) struct QueueRecord {
     /// The key of the consumer that received the last delivery. Round-robin dispatch resumes with the next consumer.
     #[prost(uint64, tag = "7")]
     pub last_served: u64,
+    /// Whether a consumer has ever attached to the queue.
+    #[prost(bool, tag = "75")]
+    pub has_had_consumer: bool,
     /// Whether the queue has been deleted. A deleted queue is hidden from clients, and its messages are removed in the
     /// background.
     #[prost(bool, tag = "8")]

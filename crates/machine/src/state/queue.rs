@@ -211,6 +211,7 @@ impl Queue {
             lanes: self.ready.lane_records(),
             rotation: self.ready.rotation_record(),
             last_served,
+            has_had_consumer: self.roster.has_had_consumer(),
             deleted: self.deleted,
             cleaned_below: self.cleaned_below,
             cleaned_due_ms: self.cleaned_due_ms,
@@ -540,19 +541,22 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue has a consumer, or has ever had a message acknowledged.
-    pub fn is_consumed(&self) -> bool {
-        self.totals.acknowledged > 0 || self.roster.subscriber_count() > 0
+    /// Returns whether the queue has ever had workers: a consumer, or clients that poll and then settle messages.
+    ///
+    /// Someone who inspects a queue also polls, and then requeues the messages or takes a single one.
+    pub fn has_had_workers(&self) -> bool {
+        let Totals { acknowledged, rejected, exhausted, .. } = self.totals;
+        self.roster.has_had_consumer() || acknowledged > 1 || rejected > 0 || exhausted > 0
     }
 
     /// Returns whether a message can be expected to leave only by expiring to the dead-letter target.
     pub fn awaits_expiry(&self, ticket: &Ticket) -> bool {
-        self.settings().dead_letter.is_some() && ticket.expires_at_ms != 0 && !self.is_consumed()
+        self.settings().dead_letter.is_some() && ticket.expires_at_ms != 0 && !self.has_had_workers()
     }
 
     /// Returns whether this is a delay queue of an AMQP client, provided that its messages expire.
     pub fn may_delay(&self) -> bool {
-        self.settings.amqp.is_some() && self.settings.dead_letter.is_some() && !self.is_consumed()
+        self.settings.amqp.is_some() && self.settings.dead_letter.is_some() && !self.has_had_workers()
     }
 
     /// Adds an event to the history of any message, unless the history is disabled.

@@ -274,6 +274,27 @@ impl Topology {
         reaches || *budget == 0
     }
 
+    /// Returns the queues that a message with unknown headers could reach from the exchange `first`. Without a
+    /// `routing_key`, that is unknown too. The result is incomplete if `budget` runs out.
+    pub fn possible_targets(&self, first: u64, routing_key: Option<&str>, budget: &mut usize) -> BTreeSet<u64> {
+        let destinations = |exchange: &Exchange| match (exchange.record.declaration.kind(), routing_key) {
+            (ExchangeKind::Direct | ExchangeKind::Topic, Some(key)) => {
+                self.destinations(exchange, &[key], Headers::NONE, budget)
+            }
+            _ => {
+                let bound = exchange.bindings.iter().take(*budget).filter_map(|id| self.bindings.get(id));
+                *budget = budget.saturating_sub(1 + exchange.bindings.len());
+                bound.map(|bound| bound.destination).chain(self.alternate(exchange)).collect()
+            }
+        };
+        let mut queues = BTreeSet::new();
+        self.walk(first, destinations, |queue| {
+            queues.insert(queue);
+            true
+        });
+        queues
+    }
+
     /// Returns all exchanges that have a route to `last`, whatever the routing key. An exchange has one to itself.
     pub fn upstream(&self, last: Destination) -> impl Iterator<Item = &Exchange> {
         let exchange = |at| if let Destination::Exchange(id) = at { self.exchanges.get(&id) } else { None };

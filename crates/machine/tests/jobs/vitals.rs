@@ -63,6 +63,66 @@ fn a_reached_limit_is_the_obstacle() {
     }
 }
 
+fn expiring_to(exchange: &str, routing_key: Option<&str>) -> QueueSettings {
+    let dead_letter = Some(DeadLetter { exchange: exchange.into(), routing_key: routing_key.map(Into::into) });
+    QueueSettings { amqp: Some(AmqpSettings::default()), message_ttl_ms: HOUR_MS, dead_letter, ..Default::default() }
+}
+
+fn is_delay_queue_after(clients: impl FnOnce(&mut Node)) -> bool {
+    let mut node = Node::new(expiring_to("", Some("next")));
+    declare(&mut node, "next");
+    node.publish(vec![job("a"); 3]);
+    clients(&mut node);
+    let is_delay_queue = node.view().is_delay_queue;
+    assert_eq!(obstacle(&node) == Some(Obstacle::AwaitingExpiry), is_delay_queue);
+    node.run_until(2 * HOUR_MS);
+    assert_eq!(node.bulk(retry_all("next")).mutated == 0, is_delay_queue);
+    is_delay_queue
+}
+
+#[test]
+fn a_queue_whose_workers_never_acknowledged_is_not_a_delay_queue() {
+    for credit in [0, 3] {
+        assert!(!is_delay_queue_after(|node| {
+            node.attach(1, credit);
+            node.apply(Command::Detach(Detach { consumer: 1, attachment: 1, close: true, ..Detach::default() }));
+        }));
+    }
+    assert!(!is_delay_queue_after(|node| {
+        node.receive(1);
+        node.reject(0);
+    }));
+}
+
+#[test]
+fn a_delay_queue_can_be_inspected() {
+    assert!(is_delay_queue_after(|node| {
+        node.receive(3);
+        node.ack(0);
+        node.fail(1, 0);
+        node.fail(2, 0);
+    }));
+}
+
+#[test]
+fn a_delay_queue_feeds_a_queue_through_other_delay_queues() {
+    let mut node = Node::new(expiring_to("", Some("first")));
+    for (queue, settings) in [
+        ("first", expiring_to("", Some("second"))),
+        ("second", expiring_to("", Some("work"))),
+        ("work", QueueSettings { message_ttl_ms: 0, ..expiring_to("", Some("dead")) }),
+        ("dead", QueueSettings::default()),
+        ("ring", expiring_to("", Some("ring"))),
+    ] {
+        node.apply(Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() }));
+    }
+    node.publish([job("a"), PublishMessage { routing_key: "ring".into(), ..job("b") }]);
+    for (target, is_fed) in [("first", true), ("second", true), ("work", true), ("dead", false), ("ring", false)] {
+        let found = is_fed.then(|| DelayQueue { name: QUEUE.into(), messages: 1 }).into_iter().collect();
+        assert_eq!(node.machine.delay_queues(&node.store, Some(target), None, |_| true).unwrap(), (found, None));
+    }
+}
+
 #[test]
 fn a_search_for_delay_queues_continues_on_further_pages() {
     let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("0".into()) });
@@ -127,10 +187,11 @@ fn only_an_amqp_delay_queue_awaits_expiry() {
     ] {
         let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("work".into()) });
         let mut node = Node::new(QueueSettings { amqp, message_ttl_ms, dead_letter, ..Default::default() });
-        node.publish([job("a"), job("b")]);
+        node.publish([job("a"), job("b"), job("c")]);
         if was_consumed {
-            node.receive(1);
+            node.receive(2);
             node.ack(0);
+            node.ack(1);
         }
         assert_eq!(obstacle(&node), Some(expected));
     }

@@ -66,6 +66,7 @@ impl Reference {
             demand: on_demand.then_some(0),
         };
         self.consumers.insert(consumer, session);
+        self.queue_mut(queue).has_had_consumer |= !attach.exclusive_owner;
         self.renew_deadlines(consumer);
         self.elect(queue);
         let lost = self.resume_leases(consumer, attachment, &attach.holding);

@@ -10,7 +10,7 @@ use dwell_machine::{
 use crate::model::failed::keeps_failed;
 use crate::model::moves::moved_from;
 use crate::model::publish::{earliest, expiry};
-use crate::model::reference::{Dead, Message, Reference};
+use crate::model::reference::{Dead, Message, Queue, Reference};
 use crate::model::retention::retains;
 use crate::model::routing::keys;
 
@@ -73,7 +73,7 @@ impl Reference {
             settings,
             at_ms: self.now_ms,
             was_retained: false,
-            had_acks: queue.totals.acknowledged > 0,
+            had_workers: has_had_workers(queue),
         }
     }
 
@@ -112,14 +112,12 @@ impl Reference {
 
     /// Returns whether a message has waited out its TTL in a queue without workers, and goes to one with workers.
     fn was_only_delayed(&self, dead: &Dead, targets: &BTreeSet<u64>) -> bool {
-        let has_workers = |id: u64| {
-            self.active_consumer_count(id) > 0 || self.queues.iter().any(|it| it.id == id && it.totals.acknowledged > 0)
-        };
+        let has_workers = |id: u64| self.queues.iter().any(|it| it.id == id && has_had_workers(it));
         dead.reason == Some(DeathReason::Expired)
             && dead.message.expires_at_ms != 0
             && dead.message.record.published_expiry_ms == 0
             && !dead.message.is_dead_letter
-            && !dead.had_acks
+            && !dead.had_workers
             && !has_workers(dead.message.queue)
             && targets.iter().any(|target| has_workers(*target))
     }
@@ -275,4 +273,8 @@ fn is_cycle(deaths: &[Death], queue: &str) -> bool {
         |death: &Death| death.moved || matches!(death.reason(), DeathReason::Rejected | DeathReason::Exhausted);
     let upto = deaths.iter().position(|death| death.queue == queue);
     upto.is_some_and(|upto| !deaths[..=upto].iter().any(is_verdict))
+}
+
+fn has_had_workers(queue: &Queue) -> bool {
+    queue.has_had_consumer || queue.totals.acknowledged > 1 || queue.totals.rejected + queue.totals.exhausted > 0
 }

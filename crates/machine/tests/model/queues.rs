@@ -99,6 +99,7 @@ impl Reference {
             created_at_ms: now_ms,
             totals: Totals::default(),
             last_served: 0,
+            has_had_consumer: false,
             last_used_ms: now_ms,
             last_moved_ms: now_ms,
             active_consumer: 0,

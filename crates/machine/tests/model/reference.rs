@@ -23,6 +23,7 @@ pub struct Queue {
     pub totals: Totals,
     /// The consumer that received the most recent lease.
     pub last_served: u64,
+    pub has_had_consumer: bool,
     /// The time at which the queue was last used. Declaring the queue, updating it, receiving from it and removing its
     /// last consumer all count as use.
     pub last_used_ms: u64,
@@ -149,8 +150,8 @@ pub struct Dead {
     pub at_ms: u64,
     /// Whether this is another attempt to route a retained message.
     pub was_retained: bool,
-    /// Whether the source queue has ever had a message acknowledged.
-    pub had_acks: bool,
+    /// Whether the source queue has ever had workers.
+    pub had_workers: bool,
 }
 
 impl Dead {

@@ -56,7 +56,7 @@ pub fn send(
 
     // Only AMQP clients need delay queues. Any other queue may just lack its workers, unless it feeds a work queue.
     // Even then, an absolute expiry time is the job's deadline, and not a delay.
-    let feeds_workers = || targets.queues.iter().any(|id| step.queues[*id].is_consumed());
+    let feeds_workers = || targets.queues.iter().any(|id| step.queues[*id].has_had_workers());
     let was_only_delayed = has_waited && (is_amqp || message.published_expiry_ms == 0 && feeds_workers());
     let routing_key = if exchange.is_empty() && message.additional_keys.is_empty() { String::new() } else { key };
     message.leave(*queue_id, departure.sequence, &row.ticket, was_only_delayed);

@@ -22,6 +22,7 @@ pub(crate) struct Roster {
     /// The available consumers that have no unacknowledged messages.
     idle: BTreeSet<Rank>,
     last_served: u64,
+    has_had_consumer: bool,
     is_single_active: bool,
     /// The key of the single active consumer, or 0 if there is none.
     active: u64,
@@ -31,12 +32,16 @@ pub(crate) struct Roster {
 
 impl Roster {
     pub(super) fn restore(row: &QueueRecord) -> Roster {
-        let is_single_active = row.settings.single_active_consumer;
-        Roster { last_served: row.last_served, is_single_active, active: row.active_consumer, ..Roster::default() }
+        Roster {
+            last_served: row.last_served,
+            has_had_consumer: row.has_had_consumer,
+            is_single_active: row.settings.single_active_consumer,
+            active: row.active_consumer,
+            ..Roster::default()
+        }
     }
 
-    /// Returns the two fields that are persisted: the key of the most recently served consumer and the key of the
-    /// single active consumer.
+    /// Returns the key of the most recently served consumer and the key of the single active consumer.
     pub(super) fn persisted(&self) -> (u64, u64) {
         (self.last_served, self.active)
     }
@@ -46,6 +51,7 @@ impl Roster {
             self.owner = Some(consumer.key);
         } else {
             self.members.insert(consumer.key);
+            self.has_had_consumer = true;
             set_membership(&mut self.cancelled, consumer.key, consumer.row.cancelled);
             set_membership(&mut self.restored, consumer.key, consumer.row.predates_restore && !consumer.row.cancelled);
             self.update_availability(consumer);
@@ -78,6 +84,10 @@ impl Roster {
     /// Returns the key of the session that owns the queue exclusively.
     pub fn owner(&self) -> Option<u64> {
         self.owner
+    }
+
+    pub fn has_had_consumer(&self) -> bool {
+        self.has_had_consumer
     }
 
     pub fn has_consumers(&self) -> bool {

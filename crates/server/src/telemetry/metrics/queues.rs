@@ -171,7 +171,7 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
         ),
         (
             "dwell_queue_is_delay_queue",
-            "1 for an AMQP queue that has never been consumed and whose messages expire to a dead-letter target, and \
+            "1 for an AMQP queue that has never had workers and whose messages expire to a dead-letter target, and \
              otherwise 0.",
             |queue| queue.is_delay_queue.into(),
         ),
