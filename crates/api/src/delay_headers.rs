@@ -1,7 +1,7 @@
 //! Compares the headers that ask for a delay with a message's own timing.
 //!
-//! Any due time satisfies these headers. A front end that turns a delay into a due time must therefore call
-//! [`unsatisfied`] with the delay, because the server cannot.
+//! Any due time satisfies a header with a delay, because the server cannot know when the wait began. A front end that
+//! does know must therefore call [`unsatisfied`] with the length of the wait.
 
 use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
@@ -23,18 +23,29 @@ pub struct Unsatisfied<'a> {
 pub fn unsatisfied(message: &v1::Message, visible: Option<Visible>, now_ms: u64) -> Option<Unsatisfied<'_>> {
     let is_amqp = !message.properties.is_empty();
     message.headers.iter().find_map(|(name, value)| {
-        let (wait_ms, field) = if is_delay(name, is_amqp) {
-            (number(value), "delay")
+        let (is_satisfied, field) = if is_delay(name, is_amqp) {
+            // The wait may have begun long ago, as for an exported message.
+            let has_due_time = matches!(visible, Some(Visible::DueAtMs(_)));
+            (has_due_time || number(value) <= wait_ms(visible, now_ms), "delay")
         // The gateway has compared the times on its own clock.
         } else if is_one_of(name, &DUE_TIMES, is_amqp) && !(is_amqp && visible.is_some()) {
             let is_in_seconds = message.header_types.get(name) == Some(&v1::HeaderType::Timestamp.into());
             let due_at_ms = number(value) * if is_in_seconds { 1000.0 } else { 1.0 };
-            (remaining_ms(due_at_ms, now_ms), "due_at")
+            (remaining_ms(due_at_ms, now_ms) <= wait_ms(visible, now_ms), "due_at")
         } else {
             return None;
         };
-        (!is_satisfied(wait_ms, visible)).then_some(Unsatisfied { name, value, field })
+        (!is_satisfied).then_some(Unsatisfied { name, value, field })
     })
+}
+
+/// Removes the headers that name a later time than `due_at_ms`, as they do after a reschedule to an earlier time.
+pub fn remove_outdated(message: &mut v1::Message, due_at_ms: i64) {
+    while let Some(header) = unsatisfied(message, Some(Visible::DueAtMs(due_at_ms)), 0) {
+        let name = header.name.to_owned();
+        message.headers.remove(&name);
+        message.header_types.remove(&name);
+    }
 }
 
 /// Negates the delays, to record that they are part of the message's due time.
@@ -72,12 +83,11 @@ fn remaining_ms(due_at_ms: f64, now_ms: u64) -> f64 {
     if due_at_ms > 0.0 && due_at_ms < YEAR_2001_MS { f64::INFINITY } else { due_at_ms - now_ms as f64 }
 }
 
-/// Returns whether a message's own timing satisfies a header that asks it to wait for `wait_ms`.
-fn is_satisfied(wait_ms: f64, visible: Option<Visible>) -> bool {
+/// Returns how long a message's own timing makes it wait after `now_ms`.
+fn wait_ms(visible: Option<Visible>, now_ms: u64) -> f64 {
     match visible {
-        // The wait may have begun long ago, as for an exported message.
-        Some(Visible::DueAtMs(_)) => true,
-        Some(Visible::DelayMs(delay_ms)) => wait_ms <= delay_ms as f64,
-        None => wait_ms <= 0.0,
+        Some(Visible::DueAtMs(due_at_ms)) => (due_at_ms as f64 - now_ms as f64).max(0.0),
+        Some(Visible::DelayMs(delay_ms)) => delay_ms as f64,
+        None => 0.0,
     }
 }

@@ -53,8 +53,8 @@ pub(crate) enum Invalid {
     #[error("`headers` must be a JSON object")]
     Headers,
     #[error(
-        "the header `{name}` (got {value:?}) asks for a longer wait than the row's `delay` of {delay_ms} ms; raise \
-         `delay`, or remove the header"
+        "the header `{name}` (got {value:?}) asks for a longer wait than the {delay_ms} ms from the row's `created_at` \
+         to its due time; set a `delay` that is long enough, or remove the header"
     )]
     DelayHeader { name: String, value: String, delay_ms: i64 },
     #[error("`priority` must be 0 to 255 (got {0})")]
@@ -73,7 +73,7 @@ pub(crate) struct Row {
     pub routing_key: String,
     pub message: v1::Message,
     pub due: Option<Due>,
-    /// The length of the delay, if `due` is the end of one.
+    /// The time from the row's creation to `due`.
     pub delay_ms: i64,
     pub group: String,
     pub dedupe_id: String,
@@ -106,7 +106,7 @@ impl Row {
                 ..Default::default()
             },
             due: delayed_until.or(due_at),
-            delay_ms: columns.try_get::<_, Option<f64>>(17)?.map_or(0, |delay_ms| round_up(delay_ms.round())),
+            delay_ms: columns.try_get::<_, Option<f64>>(17)?.map_or(0, round_up),
             group: text(13)?,
             dedupe_id: text(14)?,
             on_conflict: on_conflict.flatten(),
@@ -140,11 +140,11 @@ impl Row {
         }
     }
 
-    /// Compares the delay with the delay headers. Dwell cannot, because it receives the delay as a due time.
+    /// Compares the wait with the delay headers. Dwell cannot, because it receives only the due time.
     fn check_delay_headers(&self) -> Result<(), Invalid> {
-        let Some(Due::AfterDelay(end_ms)) = self.due else { return Ok(()) };
+        let Some(Due::AfterDelay(end_ms) | Due::At(end_ms)) = self.due else { return Ok(()) };
         let delay_ms = self.delay_ms.max(0);
-        let start_ms = u64::try_from(end_ms - delay_ms).unwrap_or(0);
+        let start_ms = u64::try_from(end_ms - self.delay_ms).unwrap_or(0);
         match delay_headers::unsatisfied(&self.message, Some(v1::timing::Visible::DelayMs(delay_ms)), start_ms) {
             Some(Unsatisfied { name, value, .. }) => {
                 Err(Invalid::DelayHeader { name: name.to_owned(), value: format!("{value:.64}"), delay_ms })
@@ -224,16 +224,18 @@ mod tests {
     fn the_delay_of_a_row_must_satisfy_its_delay_headers() {
         const CREATED_AT_MS: i64 = 1_800_000_000_000;
         for (name, value) in [("x-delay", 500), ("X-Delay", 500), ("x-dwell-due-at", CREATED_AT_MS + 500)] {
-            let action = |delay_ms| {
-                let headers = [(name.to_owned(), value.to_string())].into();
-                let message = v1::Message { headers, ..Default::default() };
-                let due = Some(Due::AfterDelay(CREATED_AT_MS + delay_ms));
-                Row { queue: Some("q".into()), message, due, delay_ms, ..Row::default() }.parse_action("publish")
-            };
-            for delay_ms in [-1, 0, 499] {
-                assert!(matches!(action(delay_ms), Err(Invalid::DelayHeader { .. })), "{name}: {delay_ms}");
+            for kind in [Due::AfterDelay, Due::At] {
+                let action = |delay_ms| {
+                    let headers = [(name.to_owned(), value.to_string())].into();
+                    let message = v1::Message { headers, ..Default::default() };
+                    let due = Some(kind(CREATED_AT_MS + delay_ms));
+                    Row { queue: Some("q".into()), message, due, delay_ms, ..Row::default() }.parse_action("publish")
+                };
+                for delay_ms in [-1, 0, 499] {
+                    assert!(matches!(action(delay_ms), Err(Invalid::DelayHeader { .. })), "{name}: {delay_ms}");
+                }
+                assert!(matches!(action(500), Ok(Action::Publish)), "{name}");
             }
-            assert!(matches!(action(500), Ok(Action::Publish)), "{name}");
         }
     }
 }

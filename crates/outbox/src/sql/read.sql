@@ -21,7 +21,10 @@ LEFT JOIN LATERAL (
         END,
         content_type, priority, group_key, dedupe_id, on_conflict,
         1000 * date_part('epoch', ttl),
-        1000 * date_part('epoch', delay)
+        -- The whole milliseconds that the message waits. Half a microsecond makes up for floating-point errors.
+        floor(0.0005 + 1000 * coalesce(
+            date_part('epoch', delay), date_part('epoch', due_at) - date_part('epoch', created_at)
+        ))
     WHERE bytes <= 32 << 20
 ) AS content ON true
 WHERE bytes_before < 8 << 20

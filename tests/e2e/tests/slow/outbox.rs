@@ -291,14 +291,20 @@ async fn a_row_with_a_delay_header_is_never_delivered_early() {
         ('q', 'delayed', '1 hour', '{"x-delay": 3600000}'),
         ('q', 'republished', NULL, '{"x-delay": -3600000}')"#,
     );
+    fixture.sql(
+        r#"INSERT INTO dwell.outbox (queue, message_id, due_at, headers) VALUES
+        ('q', 'due-now', now(), '{"x-delay": 3600000}'),
+        ('q', 'due-later', now() + interval '2 hours', '{"x-delay": 3600000}')"#,
+    );
     fixture.drain().await;
-    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed ORDER BY id"), ["early", "short", "misspelled"]);
+    let failed = fixture.sql("SELECT message_id FROM dwell.outbox_failed ORDER BY id");
+    assert_eq!(failed, ["early", "short", "misspelled", "due-now"]);
     assert_eq!(
         fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%`delay`%' ORDER BY id"),
-        ["early", "short"]
+        ["early", "short", "due-now"]
     );
     let counts = fixture.client.queue_counts("q").await.unwrap();
-    assert_eq!((counts.scheduled, counts.ready), (1, 1));
+    assert_eq!((counts.scheduled, counts.ready), (2, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

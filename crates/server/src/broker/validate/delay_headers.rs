@@ -84,7 +84,21 @@ mod tests {
             }
             assert!(stored(at(NOW_MS + 2), Some(Visible::DelayMs(1))).is_err());
             assert!(stored(at(NOW_MS + 2), Some(Visible::DelayMs(2))).is_ok());
-            assert!(stored(at(NOW_MS + 2), Some(Visible::DueAtMs(1))).is_ok());
+            let due = |at_ms: u64| Some(Visible::DueAtMs(at_ms.cast_signed()));
+            assert!(stored(at(NOW_MS + 2), due(1)).is_err());
+            assert!(stored(at(NOW_MS + 2), due(NOW_MS + 1)).is_err());
+            assert!(stored(at(NOW_MS + 2), due(NOW_MS + 2)).is_ok());
+            assert!(stored(at(NOW_MS), due(1)).is_ok());
+        }
+    }
+
+    #[test]
+    fn an_exported_message_keeps_only_the_due_time_headers_that_it_satisfies() {
+        let header = (NOW_MS + 2).to_string();
+        for (due_at_ms, kept) in [(NOW_MS + 1, ""), (NOW_MS + 2, header.as_str())] {
+            let mut exported = message(DUE_TIMES[0], &header);
+            delay_headers::remove_outdated(&mut exported, due_at_ms.cast_signed());
+            assert_eq!(stored(exported, Some(Visible::DueAtMs(due_at_ms.cast_signed()))).unwrap(), kept);
         }
     }
 

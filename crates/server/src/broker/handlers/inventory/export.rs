@@ -1,5 +1,6 @@
 //! Converts stored messages into the requests that would publish them again.
 
+use dwell_api::delay_headers;
 use dwell_machine::{Exported, Omission, PublishMessage};
 use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
@@ -22,7 +23,11 @@ pub fn to_proto(namespace: &Namespace, queue: &str, exported: Exported) -> v1::E
         additional_routing_keys.retain(|key| shown.iter().any(|it| it.as_str() == Some(key.as_str())));
     }
     view.record.priority = publish.priority;
-    let stored = stored_message_to_proto(namespace, queue, view);
+    let mut stored = stored_message_to_proto(namespace, queue, view);
+    if let Some(message) = &mut stored.message {
+        // An import would refuse the message.
+        delay_headers::remove_outdated(message, signed(publish.due_at_ms));
+    }
     let publish = v1::PublishMessage {
         message: stored.message,
         timing: Some(timing(&publish)),
