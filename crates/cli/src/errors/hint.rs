@@ -3,6 +3,8 @@
 use dwell_client::{Error, ErrorReason as Reason};
 
 /// Returns a suggested next step for an error, if there is one.
+///
+/// A hint for a general error never says that nothing was changed, because a command can fail after earlier steps.
 pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
     let error = error.downcast_ref::<Error>()?;
     error.reason().and_then(for_reason).or_else(|| for_category(error))
@@ -10,8 +12,7 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
 
 fn for_category(error: &Error) -> Option<&'static str> {
     let step = match error {
-        Error::FailedPrecondition(_) => "Nothing was changed.",
-        Error::InvalidArgument(_) => "Nothing was changed. Run the command with --help to see the allowed values.",
+        Error::InvalidArgument(_) => "Run the command with --help to see the allowed values.",
         Error::Unroutable(_) => {
             "The message was not stored. Check the bindings with `dwell binding list EXCHANGE`, or bind a queue with \
              `dwell binding add`."
@@ -104,7 +105,7 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
             "Nothing was changed. Check the current state with `dwell namespace list` and `dwell cluster moves`."
         }
         Reason::QueueNotEmpty | Reason::QueueInUse | Reason::NoRoomToRetry | Reason::SettingImmutable => {
-            "Nothing was changed. Check the queue with `dwell queue describe QUEUE`."
+            "Check the queue with `dwell queue describe QUEUE`."
         }
         Reason::Unsupported | Reason::UnknownField => "The server does not support this command or option. Upgrade it.",
         _ => return None,
@@ -122,7 +123,7 @@ mod tests {
         let failure = Failure::new(Reason::QueueNotEmpty, "cannot delete queue `replica-sync`");
         let error = anyhow::Error::from(Error::FailedPrecondition(failure)).context("deleting");
         assert!(next_step(&error).unwrap().contains("dwell queue describe"));
-        assert_eq!(next_step(&Error::FailedPrecondition("queue".into()).into()), Some("Nothing was changed."));
+        assert!(next_step(&Error::FailedPrecondition("queue".into()).into()).is_none());
         assert!(next_step(&anyhow::anyhow!("something else")).is_none());
     }
 

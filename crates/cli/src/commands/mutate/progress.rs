@@ -30,7 +30,13 @@ pub async fn report(
         if let (Err(_), Some(text)) = (&progress, unprinted.take()) {
             output::line(text)?;
         }
-        last = progress?;
+        last = match progress {
+            Err(error) if last.mutated > 0 => {
+                let changed = output::plural(last.mutated, "message");
+                return Err(anyhow::Error::from(error).context(format!("incomplete, with {changed} {}", verb.done())));
+            }
+            progress => progress?,
+        };
         let mut text = if dry_run { counted_text(&last, verb) } else { progress_text(&last, verb) };
         let mut value = progress_json(&last, dry_run);
         if let Some(due) = due.filter(|_| last.done && last.mutated > 0) {

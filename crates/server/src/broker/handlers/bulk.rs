@@ -119,6 +119,7 @@ impl BulkMutator {
             progress: v1::MutationProgress::default(),
             unchanged: 0,
             scanned: BTreeSet::new(),
+            refusal: None,
             responses,
         };
         self.executor.group().spawn_serving(on_behalf_of(fairness_key(), async move {
@@ -213,6 +214,8 @@ struct Run {
     unchanged: i64,
     /// The queues that have been scanned.
     scanned: BTreeSet<String>,
+    /// The first refusal by a delay queue. The operation fails with it after it has processed the other queues.
+    refusal: Option<Refusal>,
     responses: mpsc::Sender<Result<v1::MutationProgress, Status>>,
 }
 
@@ -352,6 +355,10 @@ impl Run {
         let accounted = |run: &Run| run.progress.matched.cast_signed() + run.unchanged;
         let expected = accounted(self) + sequences.len() as i64;
         self.run_batches(queue, Filter { sequences, ..self.filter.clone() }, |_| {}).await?;
+        if self.refusal.is_some() {
+            // The refused messages are not gone.
+            return Ok(0);
+        }
         Ok(u64::try_from(expected - accounted(self)).unwrap_or(0))
     }
 
@@ -362,6 +369,10 @@ impl Run {
             next = match self.run_batch(queue, filter.clone(), cursor).await? {
                 // The deletion of one queue must not keep the messages of the others from being processed.
                 Err(RequestError::Refused(Refusal::QueueNotFound { queue: missing })) if missing == queue => None,
+                Err(RequestError::Refused(refusal @ Refusal::InDelayQueue { .. })) => {
+                    self.refusal.get_or_insert(refusal);
+                    None
+                }
                 mut reply => {
                     if let Ok(Reply::MutatedMatching { counts, .. }) = &mut reply {
                         adjust(counts);
@@ -440,6 +451,9 @@ impl Run {
     }
 
     async fn report(&self) -> Result<(), Stop> {
+        if let Some(refusal) = self.refusal.as_ref().filter(|_| self.progress.done) {
+            return Err(RequestError::Refused(refusal.clone()).into());
+        }
         self.call.caller.audit().progress(&self.progress);
         self.responses.send(Ok(self.progress.clone())).await.map_err(|_| Stop::Cancelled)
     }
