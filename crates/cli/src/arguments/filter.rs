@@ -9,7 +9,7 @@ use super::message::parse_header;
 use super::time::{LocalZone, Time};
 
 /// The message filter options, except for `--state`. A message must match every specified option.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, Clone, Args)]
 #[group(id = "conditions", multiple = true)]
 pub struct ConditionArguments {
     /// Select messages whose ID starts with PREFIX
@@ -64,6 +64,16 @@ impl ConditionArguments {
         ];
         let given = headers.chain(others).filter_map(|(option, value)| Some([option.to_owned(), value?]));
         Ok(given.flatten().chain(self.retrying.then(|| "--retrying".to_owned())).collect())
+    }
+
+    /// Returns `true` if there is a condition on the due time.
+    pub fn concern_due_time(&self) -> bool {
+        self.due_from.is_some() || self.due_before.is_some()
+    }
+
+    /// Returns the conditions that a message must already meet now, if its due time can still become later.
+    pub fn before_postponement(&self) -> ConditionArguments {
+        ConditionArguments { due_from: None, ..self.clone() }
     }
 
     /// Returns `true` if there is a condition on a header or the message ID.

@@ -52,10 +52,15 @@ async fn find(
     let mut missed = Vec::new();
     // A handle or sequence number identifies a message that has already arrived.
     let (Some(queue), Some(_)) = (&scope.queue, filter.selection(scope, global.zone())?) else { return Ok(missed) };
-    let is_waiting = |state: &MessageState| matches!(state, MessageState::Scheduled | MessageState::Ready);
-    if !filter.states.is_empty() && !filter.states.iter().any(is_waiting) {
+    // For the workers, the job is scheduled. In the delay queue, it is ready and has an earlier due time.
+    if !filter.states.is_empty() && !filter.states.contains(&MessageState::Scheduled) {
         return Ok(missed);
     }
+    let concerns_due_time = filter.conditions.concern_due_time();
+    let conditions = filter.conditions.before_postponement();
+    let all = !conditions.are_given() && scope.message_id.is_none();
+    let filter = FilterArguments { all, states: Vec::new(), conditions };
+    let invocation = Invocation { selectors: filter.words(scope, global.zone())?, ..invocation.clone() };
     let client = global.client()?;
     let delay_queues = match delay_queues::list(global.output, &client, queue).await {
         // The mutation's own error names the permission that it needs.
@@ -76,7 +81,12 @@ async fn find(
                 Err(error) => return Err(error.into()),
             }
         };
-        let advice = invocation.for_delay_queue(&name);
+        // No command selects by the time at which a job leaves its delay queue.
+        let advice = if concerns_due_time {
+            format!("; their due times in `{queue}` may match, so check them with {}", invocation.browse(&name))
+        } else {
+            invocation.for_delay_queue(&name)
+        };
         let text = format!("delay queue `{name}` {holds} for `{queue}`, which this command does not change{advice}");
         missed.push(Missed { text, is_certain });
     }

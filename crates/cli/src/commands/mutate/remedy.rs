@@ -8,7 +8,7 @@ use super::verb::Verb;
 use crate::output::shell_word;
 
 /// The parts of a command line that are needed to repeat it in another queue.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Invocation {
     pub verb: Verb,
     pub namespace: String,
@@ -21,16 +21,21 @@ pub struct Invocation {
 impl Invocation {
     /// Returns the command line for `queue`, in backticks.
     fn in_queue(&self, queue: &str, selectors: &[String]) -> String {
-        self.command(self.verb, queue, selectors.iter().chain(&self.options))
+        self.command(self.verb.name(), queue, selectors.iter().chain(&self.options))
     }
 
-    fn command<'a>(&'a self, verb: Verb, queue: &'a str, arguments: impl IntoIterator<Item = &'a String>) -> String {
-        let mut words = vec!["dwell", verb.name(), queue];
+    fn command<'a>(&'a self, verb: &'a str, queue: &'a str, arguments: impl IntoIterator<Item = &'a String>) -> String {
+        let mut words = vec!["dwell", verb, queue];
         words.extend(arguments.into_iter().map(String::as_str));
         if self.namespace != DEFAULT_NAMESPACE {
             words.extend(["--namespace", &self.namespace]);
         }
         format!("`{}`", words.into_iter().map(shell_word).collect::<Vec<_>>().join(" "))
+    }
+
+    /// Returns the command line that lists the messages in `queue`, in backticks.
+    pub fn browse(&self, queue: &str) -> String {
+        self.command("browse", queue, [])
     }
 
     /// Returns the advice for the results that name a holding queue, or an empty string if there are none.
@@ -64,7 +69,8 @@ impl Invocation {
         if self.selectors.is_empty() {
             return String::new();
         }
-        let [recall, expire] = [Verb::Recall, Verb::Expire].map(|verb| self.command(verb, queue, &self.selectors));
+        let [recall, expire] =
+            [Verb::Recall, Verb::Expire].map(|verb| self.command(verb.name(), queue, &self.selectors));
         format!("; to cancel, run {recall}; to deliver now, run {expire}")
     }
 
