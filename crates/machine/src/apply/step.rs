@@ -120,7 +120,8 @@ impl<'a, S> Step<'a, S> {
         bytes_read: &'b mut u64,
     ) -> (Contents<'b>, Context<'b, S>) {
         let Step { store, queues, topology, meta, clock, recall_patterns: patterns, .. } = self;
-        let context = Context { store: &**store, queues, patterns, now_ms: clock.now_ms(), reserved, bytes_read };
+        let context =
+            Context { store: &**store, queues, topology, patterns, now_ms: clock.now_ms(), reserved, bytes_read };
         (Contents { queue_id, queues, topology, meta }, context)
     }
 

@@ -8,7 +8,7 @@ use crate::limits::{MUTATE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::state::mutation_rules::Context;
-use crate::state::{FilterScan, Load, RecallPatterns, Visit};
+use crate::state::{Contents, FilterScan, Load, RecallPatterns, Visit};
 use crate::store::{StoreRead, StoreResult};
 
 /// The state that the batches of one dry run share. It has at most one entry for each queue.
@@ -58,13 +58,14 @@ impl DryRun {
             Err(refusal) => return Ok(Reply::Refused(refusal)),
         };
         let contents = machine.state.contents(scan.request.queue_id);
+        let Contents { queues, topology, .. } = contents;
         let patterns = &mut RecallPatterns::default();
         let bytes_read = &mut 0;
         scan.begin(contents);
         while let Some(page) = scan.next_page(store, contents)? {
             for candidate in page {
                 let reserved = &self.reserved;
-                let mut context = Context { store, queues: contents.queues, patterns, now_ms, reserved, bytes_read };
+                let mut context = Context { store, queues, topology, patterns, now_ms, reserved, bytes_read };
                 match scan.visit(&mut context, contents, candidate)? {
                     Visit::Passed => {}
                     Visit::Refused(refusal) => return Ok(Reply::Refused(refusal)),

@@ -7,6 +7,9 @@
 //!
 //! A message that moves to another queue gets a new record. A *catch-up* pass finds it by its version, and is repeated
 //! if a message may have moved again before the pass reached it.
+//!
+//! A message that is replaced lives on in a later arrival, which a bulk operation must not change. If it may have
+//! missed a job in that way, the search is incomplete.
 
 mod catch_up;
 mod counted;
@@ -35,6 +38,8 @@ const RESOLVE_CANDIDATES_MAX: usize = 16;
 const RESOLVE_BYTES_MAX: u64 = 128 << 10;
 /// The number of newer records that the first pass skips, in addition to one for each message that it has to examine.
 const SKIPPED_RECORDS_MIN: u64 = 1000;
+/// The number of candidates that can wait for their deferred routing, in about 5 MiB.
+const DEFERRED_CANDIDATES_MAX: usize = 100_000;
 
 /// The purpose of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,9 +91,11 @@ struct Candidate {
     /// The record's version, or 0 if the message has never moved.
     version: u64,
     parent: u64,
+    /// Whether this is a later arrival, which matters only if it is the successor of a leased message.
+    is_late: bool,
 }
 
-/// A search in progress. Its memory grows only with the number of queues.
+/// A search in progress. Apart from fixed limits, its memory grows only with the number of queues.
 #[derive(Debug)]
 pub struct Search {
     /// The conditions that a record alone can answer.
@@ -103,7 +110,7 @@ pub struct Search {
     last_queue: u64,
     /// The number of messages that those queues and their holding queues had received at the start of this pass.
     published: BTreeMap<u64, u64>,
-    /// The queues from which a message can escape this catch-up pass, with their [`Queue::departures`] at its start.
+    /// The queues from which a message can escape this catch-up pass, with their [`Self::exits`] at its start.
     watched: BTreeMap<u64, Option<u64>>,
     /// The highest sequence number at the start of this pass.
     covered_sequence: u64,
@@ -115,7 +122,11 @@ pub struct Search {
     places: Option<Range<Bytes>>,
     /// The number of records that the first pass has skipped, because they are newer than the search.
     skipped: u64,
+    /// The unread keys in [`Table::Places`] of this catch-up pass, which lead to the delayed replacements.
+    new_places: VecDeque<Range<Bytes>>,
     candidates: VecDeque<Candidate>,
+    /// The candidates whose routing was deferred. They are looked up again, because they may be retained.
+    deferred: Vec<Candidate>,
     counted: Counted,
     /// The start of the bulk operation that the search completes, if any.
     limit: Option<ScanStart>,
@@ -157,10 +168,7 @@ impl Search {
             true => may_match(&filter, purpose, &queues[*id]),
             false => includes(&filter, MessageState::Scheduled) && may_match(&Filter::default(), purpose, &queues[*id]),
         });
-        let ranges_of = |&queue: &u64| {
-            let by_due_time = RecordKey { queue, due_ms: 1, sequence: 0 }.encode();
-            [sequence_range(queue, 0, last_sequence), key_range(&by_due_time, &key::id(queue + 1))]
-        };
+        let ranges_of = |&queue: &u64| [sequence_range(queue, 0, last_sequence), due_range(queue)];
         let content = Filter {
             message_id_prefix: take(&mut filter.message_id_prefix),
             message_id: take(&mut filter.message_id),
@@ -182,7 +190,9 @@ impl Search {
             ranges: ids.iter().flat_map(ranges_of).collect(),
             places: None,
             skipped: 0,
+            new_places: VecDeque::new(),
             candidates: VecDeque::new(),
+            deferred: Vec::new(),
             counted: Counted::default(),
             limit: None,
             catch_up_waits: 0,
@@ -219,7 +229,7 @@ impl Search {
         if self.is_catching_up() { self.total } else { finished.min(self.total) }
     }
 
-    /// Returns whether a matching message may have been missed because it moved between queues.
+    /// Returns whether a matching message may have been missed because it moved between queues or was replaced.
     pub fn may_be_incomplete(&self) -> bool {
         self.may_be_incomplete
     }
@@ -235,15 +245,25 @@ impl Search {
 
     /// Returns the action that advances the search.
     pub fn next_step(&self) -> SearchStep {
-        match self.ranges.front() {
+        match self.next_read() {
             _ if !self.candidates.is_empty() => SearchStep::Resolve,
-            Some(range) => match &self.places {
-                Some(places) => SearchStep::Read(Table::Places, places.clone()),
-                None => SearchStep::Read(Table::Messages, range.clone()),
-            },
+            Some((table, range)) => SearchStep::Read(table, range.clone()),
             None if self.is_done => SearchStep::Done,
             None => SearchStep::CatchUp,
         }
+    }
+
+    fn next_read(&self) -> Option<(Table, &Range<Bytes>)> {
+        match (self.ranges.front(), &self.places) {
+            (Some(_), Some(places)) => Some((Table::Places, places)),
+            (Some(range), None) => Some((Table::Messages, range)),
+            (None, _) => self.new_places.front().map(|places| (Table::Places, places)),
+        }
+    }
+
+    /// Returns whether the search must notice that a match has been replaced.
+    fn watches_replacements(&self) -> bool {
+        matches!(self.purpose, SearchPurpose::Mutate | SearchPurpose::Remove)
     }
 
     /// Takes the candidates from the rows of a [`SearchStep::Read`]. `last` is the last key that the read has covered,
@@ -254,7 +274,7 @@ impl Search {
         rows: Vec<(RowKey, Value)>,
         last: Option<RowKey>,
     ) -> StoreResult<()> {
-        let Some(range) = self.ranges.pop_front() else { return Ok(()) };
+        let Some(range) = self.ranges.pop_front() else { return self.sift_new_places(store, rows, last) };
         if let Some(places) = self.places.take() {
             self.sift_places(store, rows, &range)?;
             if let Some(last) = last {
@@ -284,6 +304,20 @@ impl Search {
         Ok(())
     }
 
+    fn sift_new_places(
+        &mut self,
+        store: &impl StoreRead,
+        rows: Vec<(RowKey, Value)>,
+        last: Option<RowKey>,
+    ) -> StoreResult<()> {
+        let Some(places) = self.new_places.pop_front() else { return Ok(()) };
+        self.sift_places(store, rows, &due_range(RecordKey::parse(&places.end)?.queue))?;
+        if let Some(last) = last {
+            self.new_places.push_front(key::successor(&last)..places.end);
+        }
+        Ok(())
+    }
+
     /// Examines the records in `unread` to which rows of [`Table::Places`] refer.
     fn sift_places(
         &mut self,
@@ -308,11 +342,20 @@ impl Search {
     fn examine(&mut self, at: RecordKey, value: Value) -> StoreResult<()> {
         self.examined += 1;
         let record = message_records::decode_shared(value)?;
-        if self.content.matches_content(&record.content)
-            && self.limit.is_none_or(|start| start.includes(at.sequence, &record))
-            && (!self.is_catching_up() || self.was_missed(at, &record))
-        {
-            self.candidates.push_back(Candidate { at, version: record.version, parent: parent_of(&record) });
+        if !self.content.matches_content(&record.content) {
+            return Ok(());
+        }
+        let is_late = record.version_or(at.sequence) > self.limit.map_or(self.last_sequence, |it| it.last_sequence);
+        let is_candidate = if is_late {
+            let may_replace = self.watches_replacements() && record.conflict_action.is_some();
+            self.may_be_incomplete |= may_replace && record.first_published_at_ms != 0;
+            may_replace && !self.may_be_incomplete
+        } else {
+            self.limit.is_none_or(|start| start.includes(at.sequence, &record))
+                && (!self.is_catching_up() || self.was_missed(at, &record))
+        };
+        if is_candidate {
+            self.candidates.push_back(Candidate { at, version: record.version, parent: parent_of(&record), is_late });
         }
         Ok(())
     }
@@ -323,7 +366,16 @@ impl Search {
         for _ in 0..RESOLVE_CANDIDATES_MAX {
             let Some(candidate) = self.candidates.pop_front() else { break };
             let Some(queue) = machine.state.queues.live(candidate.at.queue) else { continue };
-            let Some(found) = messages::locate(store, queue, candidate.at.sequence)? else { continue };
+            let Some(found) = messages::locate(store, queue, candidate.at.sequence)? else {
+                if queue.has_deferred() && self.scope.contains(&queue.id) {
+                    self.defer(candidate);
+                }
+                continue;
+            };
+            if candidate.is_late {
+                self.may_be_incomplete |= found.ticket.received_earlier;
+                continue;
+            }
             bytes_read += found.ticket.read_bytes();
             matches.extend(self.matching_copies(machine, store, candidate, found, &mut bytes_read)?);
             if bytes_read >= RESOLVE_BYTES_MAX {
@@ -331,6 +383,14 @@ impl Search {
             }
         }
         Ok(matches)
+    }
+
+    fn defer(&mut self, candidate: Candidate) {
+        if self.deferred.len() < DEFERRED_CANDIDATES_MAX {
+            self.deferred.push(candidate);
+        } else {
+            self.may_be_incomplete = true;
+        }
     }
 
     /// Returns a message once for each queue in which it matches.
@@ -424,6 +484,11 @@ fn sequence_range(queue: u64, first: u64, last: u64) -> Range<Bytes> {
     key_range(&key::message(queue, first), &key::message(queue, last + 1))
 }
 
+/// Returns the keys of the records that are stored by due time.
+fn due_range(queue: u64) -> Range<Bytes> {
+    key_range(&RecordKey { queue, due_ms: 1, sequence: 0 }.encode(), &key::id(queue + 1))
+}
+
 fn by_state(queue: &Queue) -> [(MessageState, u64); 5] {
     let counts = queue.counts();
     [
@@ -437,8 +502,9 @@ fn by_state(queue: &Queue) -> [(MessageState, u64); 5] {
 
 /// Returns whether a queue holds any message in the filter's states that serves the purpose.
 fn may_match(filter: &Filter, purpose: SearchPurpose, queue: &Queue) -> bool {
-    (purpose != SearchPurpose::Retry || queue.has_failed_jobs())
-        && by_state(queue).into_iter().any(|(state, count)| count > 0 && includes(filter, state))
+    let has_state = by_state(queue).into_iter().any(|(state, count)| count > 0 && includes(filter, state));
+    let may_retain = queue.has_deferred() && includes(filter, MessageState::Retained);
+    may_retain || has_state && (purpose != SearchPurpose::Retry || queue.has_failed_jobs())
 }
 
 fn includes(filter: &Filter, state: MessageState) -> bool {

@@ -222,7 +222,7 @@ pub(crate) struct Ticket {
     #[prost(uint64, tag = "30")]
     pub debounced_since_ms: u64,
     /// Whether a handler received the job before its current series of attempts: in another queue, before a retry or
-    /// an export, or as a message that this one replaced.
+    /// an export, or as a message that this one replaced or succeeded.
     #[prost(bool, tag = "34")]
     pub received_earlier: bool,
     /// See [`MessageRecord::is_dead_letter_in`].
@@ -474,6 +474,9 @@ pub(crate) struct VersionsRecord {
     /// For each queue ID in `finished`, the user who published that version, if known.
     #[prost(btree_map = "uint64, string", tag = "3")]
     pub users: BTreeMap<u64, String>,
+    /// Like `finished`, but without the versions that were recalled before any handler received them.
+    #[prost(btree_map = "uint64, uint64", tag = "4")]
+    pub received: BTreeMap<u64, u64>,
 }
 
 /// A message body that is shared by several queues, stored in [`crate::Table::Bodies`].

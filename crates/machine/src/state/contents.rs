@@ -145,7 +145,7 @@ impl<'a> Contents<'a> {
 
     /// Returns whether a message has left a holding queue, but may not have reached the queue yet.
     pub fn is_routing(self) -> bool {
-        self.all_holding_queues().any(|id| self.queues[id].deferred_departures > 0)
+        self.all_holding_queues().any(|id| self.queues[id].has_deferred())
     }
 
     /// Returns whether a due message may be on its way to the queue, where [`Self::scan`] does not see it.

@@ -10,12 +10,13 @@ use std::hash::Hasher as _;
 use bytes::{BufMut, Bytes, BytesMut};
 use siphasher::sip::SipHasher13;
 
-use super::contents::{Contents, Entry, IndexRow};
+use super::contents::{Contents, Entry, IndexRow, matches_filter};
 use super::messages::{self, Located, MessageState};
 use super::meta::Meta;
 use super::mutation_rules::{Change, Context, Operation, Request, Skip};
 use super::queue::Queue;
 use super::queues::Queues;
+use super::versions::Replacements;
 use crate::command::{Filter, MoveMatching, MutateMatching, Mutation, Reschedule};
 use crate::record::MutationOutcome;
 use crate::refusal::Refusal;
@@ -191,7 +192,8 @@ impl<'a> FilterScan<'a> {
         }
     }
 
-    /// Returns a number that changes whenever a selected message may have moved from ahead of the cursor to behind it.
+    /// Returns a number that changes whenever a selected message may have moved from ahead of the cursor to behind it,
+    /// or may have been replaced.
     fn moves(&self, contents: Contents<'_>) -> u64 {
         let queue = contents.queue();
         let includes = |state| self.includes(queue, state);
@@ -199,17 +201,21 @@ impl<'a> FilterScan<'a> {
         let is_scheduled = includes(MessageState::Scheduled);
         let kinds = [is_scheduled, includes(MessageState::Ready), includes(MessageState::Leased), is_parked];
         let spans_states = kinds.into_iter().filter(|is_included| *is_included).count() > 1;
-        // Within one state, only a scheduled message changes its place.
-        if !self.is_ordered() || !spans_states && !is_scheduled {
+        if !self.is_ordered() {
             return 0;
+        }
+        // Within one state, only a scheduled message changes its place. A purge does not follow individual jobs.
+        if !spans_states && !is_scheduled {
+            let follows_jobs = includes(MessageState::Ready) && self.filter.has_content_condition();
+            return if follows_jobs { queue.totals.replaced } else { 0 };
         }
         // In a sum, the counters of an exchange that is unbound could cancel out an increase of the others.
         let mut hasher = SipHasher13::new();
         let mut add = |number: u64| hasher.write(&number.to_be_bytes());
-        add(queue.reschedules + if spans_states { queue.totals.returned } else { 0 });
+        add(queue.reschedules + queue.totals.replaced + if spans_states { queue.totals.returned } else { 0 });
         for holding in contents.all_holding_queues().map(|id| &contents.queues[id]) {
             add(holding.id);
-            add(holding.reschedules + holding.totals.routed);
+            add(holding.reschedules + holding.totals.replaced + holding.totals.routed);
         }
         hasher.finish()
     }
@@ -219,7 +225,10 @@ impl<'a> FilterScan<'a> {
         self.holdings = contents.holding_queues();
         let has_moved = self.cursor.moves.is_some_and(|moves| moves != self.moves(contents));
         let is_watching = self.is_ordered() && self.includes(contents.queue(), MessageState::Scheduled);
-        self.cursor.may_have_missed |= has_moved || is_watching && contents.has_arrivals();
+        // A dead letter whose routing is deferred is in no index, and may yet be retained.
+        let queue = contents.queue();
+        let may_retain = self.is_ordered() && self.includes(queue, MessageState::Retained) && queue.has_deferred();
+        self.cursor.may_have_missed |= has_moved || may_retain || is_watching && contents.has_arrivals();
     }
 
     /// Returns the next page of messages to examine, or `None` at the end of the scan.
@@ -280,6 +289,7 @@ impl<'a> FilterScan<'a> {
         let skipped = &mut self.counts.skipped;
         match decision {
             Ok(_) if is_unchanged => self.counts.unchanged += 1,
+            Ok(change) if !change.replacements.is_empty() => return self.visit_replaced(context, change),
             Ok(change) => return Ok(Visit::Change(change)),
             Err(Skip::InDelayQueue) => {
                 self.cursor.from = from;
@@ -299,6 +309,52 @@ impl<'a> FilterScan<'a> {
             Err(Skip::QueueFull(_)) => skipped.queue_full += 1,
         }
         Ok(Visit::Passed)
+    }
+
+    /// Examines the recall of a held message whose job lives on in newer messages. It counts as they do, and is skipped
+    /// if they stay to run in its place.
+    fn visit_replaced(&mut self, context: &mut Context<'_, impl StoreRead>, change: Change) -> StoreResult<Visit> {
+        let mut may_be_received = change.found.ticket.was_received();
+        let mut destinations_that_run_it = 0;
+        for Replacements { queue_id, stored, has_received_one } in change.replacements.iter().flatten() {
+            let mut stays = false;
+            for found in stored {
+                stays |= !self.also_recalls(context, *queue_id, found)?;
+                may_be_received |= found.state == MessageState::Leased || found.ticket.was_received();
+            }
+            may_be_received |= *has_received_one || stays;
+            destinations_that_run_it += usize::from(stays);
+        }
+        if destinations_that_run_it == change.replacements.len() {
+            self.counts.skipped.superseded += 1;
+            return Ok(Visit::Passed);
+        }
+        self.counts.retries_cancelled += u64::from(may_be_received);
+        Ok(Visit::Change(change))
+    }
+
+    /// Returns whether the recall to which this scan belongs will remove a message of the given queue.
+    fn also_recalls(
+        &self,
+        context: &mut Context<'_, impl StoreRead>,
+        queue_id: u64,
+        found: &Located,
+    ) -> StoreResult<bool> {
+        let queue = &context.queues[queue_id];
+        let sequence = found.position.sequence;
+        let is_here = queue_id == self.request.queue_id;
+        let is_in_reach = if self.is_ordered() {
+            is_here && sequence <= self.cursor.start.last_sequence
+        } else if self.filter.has_content_condition() {
+            // A search has listed the messages, and lists its other matches in further commands.
+            is_here || context.patterns.allows(self.request.recall_pattern, &queue.name)
+        } else {
+            is_here && self.filter.sequences.contains(&sequence)
+        };
+        Ok(is_in_reach
+            && self.includes(queue, found.state)
+            && (self.request.revoke || found.state != MessageState::Leased)
+            && matches_filter(context.store, queue, self.filter, found, context.bytes_read)?)
     }
 
     fn matching_entry(
@@ -342,7 +398,7 @@ impl<'a> FilterScan<'a> {
 
     /// Counts a change that had the given outcome.
     pub fn count(&mut self, outcome: MutationOutcome) {
-        if outcome == MutationOutcome::Replaced {
+        if outcome == MutationOutcome::Replaced && self.request.reschedule().is_some() {
             self.counts.skipped.superseded += 1;
             return;
         }

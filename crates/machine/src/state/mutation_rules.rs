@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::contents::Entry;
+use super::held::Held;
 use super::message_records;
 use super::messages::{Located, MessageState};
 use super::queue::Load;
 use super::queues::Queues;
 use super::recall_patterns::RecallPatterns;
-use super::versions::Arrival;
+use super::topology::Topology;
+use super::versions::{Arrival, Replacements};
 use crate::command::{Mutation, Reschedule};
 use crate::record::{DeathReason, MessageRecord, MutationOutcome};
 use crate::store::{StoreRead, StoreResult, Table, corrupt};
@@ -38,6 +40,7 @@ pub(crate) struct Request<'a> {
 pub(crate) struct Context<'a, S> {
     pub store: &'a S,
     pub queues: &'a Queues,
+    pub topology: &'a Topology,
     pub patterns: &'a mut RecallPatterns,
     pub now_ms: u64,
     /// By queue ID, the load of the changes that have been decided, but not applied.
@@ -53,8 +56,8 @@ pub(crate) struct Change {
     pub queue_id: u64,
     pub found: Located,
     pub action: Action,
-    /// Whether this is a held message whose replacement has already left the queue that was asked.
-    pub is_superseded: bool,
+    /// For each destination of a held message, its replacements there. It is empty if there are none at all.
+    pub replacements: Vec<Option<Replacements>>,
 }
 
 /// The effect of a [`Change`].
@@ -98,8 +101,8 @@ impl Change {
         let Located { state, ticket, .. } = &self.found;
         match self.action {
             _ if *state == MessageState::Leased => MutationOutcome::Revoked,
-            // The job lived on in its replacement, which a handler may have received.
-            _ if self.is_superseded => MutationOutcome::Replaced,
+            // The job lives on in its replacement, which a handler may have received, or may still receive.
+            _ if !self.replacements.is_empty() => MutationOutcome::Replaced,
             Action::Recall if ticket.lease_lost => MutationOutcome::Revoked,
             Action::Recall if ticket.was_received() && self.found.can_retry() => MutationOutcome::Failed,
             Action::Recall if ticket.was_received() => MutationOutcome::RetryCancelled,
@@ -143,7 +146,6 @@ impl Request<'_> {
     pub fn decide(&self, context: &mut Context<'_, impl StoreRead>, entry: &Entry) -> StoreResult<Decision> {
         let (queue_id, found) = entry.stored(self.queue_id);
         let queue = &context.queues[queue_id];
-        let mut is_superseded = false;
         if let Entry::Held(held) = entry {
             let applies = matches!(self.operation, Operation::Mutate(Mutation::Recall(_) | Mutation::Reschedule(_)));
             // Without the permission check, a user could bind a queue for a moment, and destroy the messages that an
@@ -151,11 +153,8 @@ impl Request<'_> {
             if !applies || held.destinations.len() > 1 || !context.patterns.allows(self.recall_pattern, &queue.name) {
                 return Ok(Err(Skip::Held(queue_id)));
             }
-            let destination = &context.queues[self.queue_id];
-            let version = held.row.version_or(found.position.sequence);
-            let arrival = Arrival { queue: destination, row: &held.row, version, now_ms: context.now_ms };
-            is_superseded = destination.newest_version() != 0 && arrival.has_finished_newer(context.store)?;
         }
+        let replacements = self.replacements(context, entry)?;
         if self.is_retry() && !found.can_retry() {
             return Ok(Err(Skip::NotFailed));
         }
@@ -170,7 +169,7 @@ impl Request<'_> {
                 return Ok(Err(Skip::Failed));
             }
             Operation::Mutate(Mutation::Reschedule(_)) if is_delayed => return Ok(Err(Skip::InDelayQueue)),
-            Operation::Mutate(Mutation::Reschedule(_)) if is_superseded => return Ok(Err(Skip::Superseded)),
+            Operation::Mutate(Mutation::Reschedule(_)) if !replacements.is_empty() => return Ok(Err(Skip::Superseded)),
             Operation::Mutate(Mutation::Reschedule(to)) => Action::Reschedule(to),
             Operation::Mutate(Mutation::ExpireNow(_)) => Action::Expire,
             Operation::Mutate(Mutation::Retry(_)) => return decide_arrival(context, queue_id, found, None),
@@ -179,7 +178,35 @@ impl Request<'_> {
             }
             Operation::Move(target) => return decide_arrival(context, queue_id, found, Some(target)),
         };
-        Ok(Ok(Change { queue_id, found: found.clone(), action, is_superseded }))
+        Ok(Ok(Change { queue_id, found: found.clone(), action, replacements }))
+    }
+
+    /// Returns [`Change::replacements`]. In the holding queue, they matter only to a recall.
+    pub fn replacements(
+        &self,
+        context: &mut Context<'_, impl StoreRead>,
+        entry: &Entry,
+    ) -> StoreResult<Vec<Option<Replacements>>> {
+        let Context { store, queues, topology, now_ms, .. } = *context;
+        let is_recall = matches!(self.operation, Operation::Mutate(Mutation::Recall(_)));
+        let own = match entry {
+            Entry::Own(found) if is_recall && found.ticket.routes_due && found.ticket.message_id != 0 => {
+                Held::read(store, topology, &queues[self.queue_id], found, context.bytes_read)?
+            }
+            _ => None,
+        };
+        let held = match (entry, &own) {
+            (Entry::Held(held), _) => held.as_ref(),
+            (_, Some(held)) => held,
+            _ => return Ok(Vec::new()),
+        };
+        let version = held.row.version_or(held.found.position.sequence);
+        let mut replacements = Vec::new();
+        for queue in held.destinations.iter().filter_map(|id| queues.live(*id)) {
+            let arrival = Arrival { queue, row: &held.row, version, now_ms };
+            replacements.push(arrival.replacements(store, context.patterns, context.bytes_read)?);
+        }
+        Ok(if replacements.iter().any(Option::is_some) { replacements } else { Vec::new() })
     }
 }
 
@@ -227,7 +254,7 @@ fn decide_arrival(
     let has_overflowed = row.deaths.first().is_some_and(|death| death.reason() == DeathReason::Overflow);
     row.due_at_ms = if to.is_none() && !has_overflowed { now_ms } else { found.position.due_at_ms };
     let action = if to.is_none() && target == queue_id { Action::Revive } else { Action::Move(target, Box::new(row)) };
-    let change = Change { queue_id, found: found.clone(), action, is_superseded: false };
+    let change = Change { queue_id, found: found.clone(), action, replacements: Vec::new() };
     if let Some((target, mut load)) = change.added_load() {
         load.add(context.reserved.get(&target).copied().unwrap_or_default());
         // Making room could evict messages that the same request has just stored.

@@ -197,6 +197,11 @@ impl Queue {
         self.totals.dead_lettered + self.totals.moved + self.totals.routed
     }
 
+    /// Returns whether a message has left the queue's indexes, but its routing was deferred to a later log entry.
+    pub fn has_deferred(&self) -> bool {
+        self.deferred_departures > 0
+    }
+
     pub(super) fn record(&self) -> QueueRecord {
         let (last_served, active_consumer) = self.roster.persisted();
         QueueRecord {

@@ -4,6 +4,7 @@
 //! dead-lettered or parked, its ID is *tracked*: the ID has a row in [`Table::Versions`], in which queues note the newer
 //! versions that they finish. The row is deleted with the last such message, so it needs no limit of its own.
 
+use super::messages::Located;
 use super::meta::Meta;
 use super::queue::Queue;
 use super::queues::Queues;
@@ -59,15 +60,31 @@ pub fn finish(
     hash: u64,
     version: u64,
     user: &str,
+    may_be_received: bool,
 ) -> StoreResult<()> {
-    if let Some(mut row) = read(store, hash)?.filter(|row| row.finished.get(&queue_id) < Some(&version)) {
+    let Some(mut row) = read(store, hash)? else { return Ok(()) };
+    if row.finished.get(&queue_id) < Some(&version) {
         row.finished.retain(|id, _| queues.live(*id).is_some());
         row.finished.insert(queue_id, version);
         row.users.insert(queue_id, user.to_owned());
-        row.users.retain(|id, name| !name.is_empty() && row.finished.contains_key(id));
-        store.put_record(Table::Versions, &key::id(hash), &row);
     }
+    if may_be_received && row.received.get(&queue_id) < Some(&version) {
+        row.received.insert(queue_id, version);
+    }
+    row.users.retain(|id, name| !name.is_empty() && row.finished.contains_key(id));
+    row.received.retain(|id, _| row.finished.contains_key(id));
+    store.put_record(Table::Versions, &key::id(hash), &row);
     Ok(())
+}
+
+/// The newer messages in which the job of a held message lives on in one of its destinations.
+#[derive(Debug)]
+pub(crate) struct Replacements {
+    pub queue_id: u64,
+    /// Those that are waiting or leased.
+    pub stored: Vec<Located>,
+    /// Whether a handler may have received one that has left the queue.
+    pub has_received_one: bool,
 }
 
 /// A message that is about to arrive in a queue from elsewhere, or to be revived there.
@@ -107,6 +124,36 @@ impl Arrival<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the newer messages that replace this one's body, if the queue holds or has finished any. Unlike the
+    /// others that [`Self::superseded_by`] finds, they still supersede it after they have run.
+    pub fn replacements(
+        &self,
+        store: &impl StoreRead,
+        patterns: &mut RecallPatterns,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Option<Replacements>> {
+        let Arrival { queue, row, version, .. } = *self;
+        if queue.newest_version() == 0 || !self.is_versioned() {
+            return Ok(None);
+        }
+        let hash = key::hash(&row.content.message_id);
+        let mut stored = Vec::new();
+        for sequence in id_index::scan(store, queue, hash, version, CONFLICTS_MAX)? {
+            let Some(other) = message_records::find(store, queue.id, sequence)? else { continue };
+            *bytes_read += LOOKUP_BYTES.max(other.size() as u64);
+            if other.replaces_in(queue.id)
+                && self.yields_to(sequence, &other, patterns)
+                && (self.can_run_instead(store, sequence, &other)? || self.has_replaced(store, sequence, &other)?)
+            {
+                stored.extend(messages::locate(store, queue, sequence)?);
+            }
+        }
+        let tracked = read(store, hash)?.unwrap_or_default();
+        let is_replaced = !stored.is_empty() || tracked.finished.get(&queue.id) > Some(&version);
+        let has_received_one = tracked.received.get(&queue.id) > Some(&version);
+        Ok(is_replaced.then_some(Replacements { queue_id: queue.id, stored, has_received_one }))
     }
 
     /// Returns whether the message's own conflict action would discard it in favor of one that waits in the queue.

@@ -10,6 +10,13 @@ use super::held::{HOLDING, astray, binding, delayed, later};
 /// Runs a bulk recall as the server does, and calls `meanwhile` after its first batch. Returns the number of recalled
 /// messages, and whether a search was needed.
 fn recall(node: &mut Node, filter: Filter, meanwhile: impl FnOnce(&mut Node)) -> (u64, bool) {
+    let (recalled, search) = try_recall(node, filter, meanwhile);
+    assert!(!search.as_ref().is_some_and(Search::may_be_incomplete));
+    (recalled, search.is_some())
+}
+
+/// Like [`recall`], but returns the search, which may be incomplete.
+fn try_recall(node: &mut Node, filter: Filter, meanwhile: impl FnOnce(&mut Node)) -> (u64, Option<Search>) {
     let mut meanwhile = Some(meanwhile);
     let mut recalled = 0;
     let mut run = |node: &mut Node, filter: Filter| {
@@ -25,10 +32,17 @@ fn recall(node: &mut Node, filter: Filter, meanwhile: impl FnOnce(&mut Node)) ->
             cursor = next;
         }
     };
-    let Some(start) = run(node, filter.clone()) else { return (recalled, false) };
+    let Some(start) = run(node, filter.clone()) else { return (recalled, None) };
     let mut search =
         Search::start(&node.machine, Some(QUEUE), filter.clone(), SearchPurpose::Remove, |_, _| true).unwrap();
     search.limit_to(start);
+    finish(node, &mut search, |node, sequence| {
+        run(node, Filter { sequences: vec![sequence], ..filter.clone() });
+    });
+    (recalled, Some(search))
+}
+
+fn finish(node: &mut Node, search: &mut Search, mut on_match: impl FnMut(&mut Node, u64)) {
     loop {
         match search.next_step() {
             SearchStep::Read(table, range) => {
@@ -37,7 +51,7 @@ fn recall(node: &mut Node, filter: Filter, meanwhile: impl FnOnce(&mut Node)) ->
             }
             SearchStep::Resolve => {
                 for found in search.resolve(&node.machine, &node.store).unwrap() {
-                    run(node, Filter { sequences: vec![found.sequence], ..filter.clone() });
+                    on_match(node, found.sequence);
                 }
             }
             SearchStep::CatchUp => {
@@ -47,8 +61,6 @@ fn recall(node: &mut Node, filter: Filter, meanwhile: impl FnOnce(&mut Node)) ->
             SearchStep::Done => break,
         }
     }
-    assert!(!search.may_be_incomplete());
-    (recalled, true)
 }
 
 fn wanted() -> Filter {
@@ -156,6 +168,66 @@ fn a_bulk_recall_waits_for_deferred_routing() {
     node.apply(Command::Mutate(Mutate { queue: HOLDING.into(), sequences, mutation, ..Default::default() }));
     assert!(node.machine.has_deferred_routing());
     assert_eq!(recall(&mut node, Filter::default(), |_| ()).0, 10);
+}
+
+#[test]
+fn a_bulk_recall_finds_a_dead_letter_whose_routing_was_deferred() {
+    let mut node = Node::new(dead_letters_to("missing"));
+    let mut costly = named("wanted");
+    costly.content.headers.insert("padding".into(), "x".repeat(1 << 20));
+    node.publish(vec![costly; 10]);
+    let sequences = (1..=10).collect();
+    node.apply(Command::Mutate(Mutate {
+        queue: QUEUE.into(),
+        sequences,
+        mutation: Some(EXPIRE),
+        ..Default::default()
+    }));
+    assert!(node.machine.has_deferred_routing());
+    assert_eq!(recall(&mut node, wanted(), |_| ()).0, 10);
+    node.run_until(HOUR_MS);
+    assert_eq!(node.rows(Table::Messages), 0);
+}
+
+#[test]
+fn a_bulk_recall_is_incomplete_if_a_match_is_replaced_before_it_is_reached() {
+    let filter = Filter { message_id_prefix: "key".into(), ..Filter::default() };
+    for (is_leased, delay_ms) in [(false, 0), (false, HOUR_MS), (true, 0), (true, HOUR_MS)] {
+        let replace = |node: &mut Node| {
+            node.upsert(replacing("new", delay_ms));
+            if is_leased {
+                node.fail(0, 0);
+            }
+        };
+        let prepare = || {
+            let mut node = Node::plain();
+            node.run_until(1);
+            node.publish([named("key")]);
+            if is_leased {
+                node.receive(1);
+            }
+            pad(&mut node, HOUR_MS);
+            node
+        };
+        let (recalled, search) = try_recall(&mut prepare(), filter.clone(), replace);
+        assert_eq!((recalled, search.map(|it| it.may_be_incomplete())), (0, Some(true)));
+
+        let mut node = prepare();
+        let mut search =
+            Search::start(&node.machine, None, filter.clone(), SearchPurpose::Remove, |_, _| true).unwrap();
+        replace(&mut node);
+        finish(&mut node, &mut search, |_, _| panic!("a later arrival must not match"));
+        assert!(search.may_be_incomplete());
+    }
+}
+
+#[test]
+fn the_replacement_of_another_job_leaves_a_bulk_recall_complete() {
+    let mut node = Node::plain();
+    node.run_until(1);
+    node.publish(["key", "wanted"].map(named));
+    pad(&mut node, HOUR_MS);
+    assert_eq!(recall(&mut node, wanted(), |node| assert!(!node.upsert(replacing("new", 0)).capped)).0, 1);
 }
 
 #[test]

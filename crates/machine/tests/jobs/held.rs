@@ -1,7 +1,7 @@
 //! The messages that a delayed exchange holds, seen from their destination queue.
 
 use bytes::Bytes;
-use dwell_machine::MutationOutcome::{Done, Held, Recalled, Routed, Unknown};
+use dwell_machine::MutationOutcome::{Done, Held, Leased, Recalled, Replaced, RetryCancelled, Routed, Unknown};
 use dwell_machine::*;
 
 use crate::jobs::fixture::*;
@@ -343,7 +343,7 @@ fn a_rescheduled_held_message_never_runs_after_a_newer_body() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     node.start_worker(10);
     node.publish([later(replacing("old", 0), 100), replacing("new", 10)]);
-    assert_eq!(by_handle(&mut node, QUEUE, postpone(50)), Done);
+    assert_eq!(by_handle(&mut node, QUEUE, postpone(50)), Replaced);
     node.run_until(1000);
     assert_eq!(node.bodies(), ["new"]);
 }
@@ -377,9 +377,77 @@ fn a_held_message_does_not_answer_for_a_replacement_that_has_run() {
     node.publish([later(PublishMessage { on_conflict: None, ..replacing("old", 0) }, HOUR_MS), replacing("new", 0)]);
     node.receive(1);
     node.ack(0);
-    assert_eq!(node.mutate("key", postpone(1000), false), [MutationOutcome::Replaced]);
+    assert_eq!(node.mutate("key", postpone(1000), false), [Replaced]);
     assert_eq!([node.recall("key"), node.recall("key")], [[MutationOutcome::Acknowledged]; 2]);
     assert_eq!(node.rows(Table::Messages), 0);
+}
+
+/// Returns a node with a held message that a ready one has replaced. Only the held one has the header `old`.
+fn replaced(queues: &[&str]) -> Node {
+    let mut node = delayed(ExchangeKind::Direct, queues);
+    let mut old = later(named("key"), HOUR_MS);
+    old.content.headers.insert("old".into(), "yes".into());
+    node.publish([old, replacing("new", 0)]);
+    node
+}
+
+/// Returns the numbers of recalled messages, of received ones among them, and of superseded ones.
+fn recall_matching(node: &mut Node, queue: &str, filter: Filter) -> [u64; 3] {
+    let counts = node.bulk(Command::MutateMatching(MutateMatching { filter, ..all_of(queue, RECALL) }));
+    [counts.mutated, counts.retries_cancelled, counts.skipped.superseded]
+}
+
+fn only_old() -> Filter {
+    Filter { headers: [("old".into(), "yes".into())].into(), ..Filter::default() }
+}
+
+#[test]
+fn a_held_message_does_not_answer_for_a_replacement_that_is_stored() {
+    for (deliveries, failures, outcome) in [(0, 0, Done), (1, 0, Leased), (1, 1, RetryCancelled)] {
+        let prepare = || {
+            let mut node = replaced(&[QUEUE]);
+            (0..deliveries).for_each(|_| node.receive(1));
+            (0..failures).for_each(|run| node.fail(run, 1000));
+            node
+        };
+        for queue in [QUEUE, HOLDING] {
+            let mut node = prepare();
+            assert_eq!(recall_matching(&mut node, queue, only_old()), [0, 0, 1]);
+            assert_eq!([by_handle(&mut node, QUEUE, postpone(1)), by_handle(&mut node, queue, RECALL)], [Replaced; 2]);
+            assert_eq!(counts(&node, HOLDING).scheduled, 0);
+        }
+        let mut node = prepare();
+        assert_eq!(node.mutate("key", postpone(1), false), [if outcome == Leased { Leased } else { Done }]);
+        assert_eq!(node.recall("key"), [outcome]);
+        assert_eq!(counts(&node, HOLDING).scheduled, 0);
+    }
+}
+
+#[test]
+fn a_bulk_recall_counts_a_replaced_held_message_as_received_if_its_replacement_was() {
+    for queue in [QUEUE, HOLDING] {
+        let mut node = replaced(&[QUEUE]);
+        node.receive(1);
+        node.ack(0);
+        node.reopen();
+        assert_eq!(recall_matching(&mut node, queue, only_old()), [1, 1, 0]);
+
+        let mut node = replaced(&[QUEUE]);
+        assert_eq!(recall_matching(&mut node, QUEUE, Filter { ready: true, ..Filter::default() }), [1, 0, 0]);
+        assert_eq!(recall_matching(&mut node, queue, only_old()), [1, 0, 0]);
+    }
+    // The other destination must not get the message, although the job will run in this one.
+    assert_eq!(recall_matching(&mut replaced(&[QUEUE, "other"]), HOLDING, only_old()), [1, 1, 0]);
+}
+
+#[test]
+fn a_bulk_recall_of_a_held_message_and_its_replacement_is_complete() {
+    for delay_ms in [0, 1000, 2 * HOUR_MS] {
+        let mut node = replaced(&[QUEUE]);
+        node.upsert(replacing("newer", delay_ms));
+        assert_eq!(recall_matching(&mut node, QUEUE, Filter::default()), [2, 0, 0]);
+        assert_eq!(node.rows(Table::Messages), 0);
+    }
 }
 
 #[test]

@@ -54,6 +54,28 @@ fn a_recall_is_done_only_if_no_handler_ever_received_the_job() {
 }
 
 #[test]
+fn a_successor_continues_a_received_job_however_the_lease_ends() {
+    let endings: [fn(&mut Node); 3] = [|node| node.fail(0, 0), |node| node.reject(0), |node| drop(node.ack(0))];
+    for action in [ConflictAction::Replace, ConflictAction::Keep] {
+        for end in endings {
+            let mut node = running(QueueSettings { attempts_max: 1, ..Default::default() });
+            node.upsert(keyed(action, "successor", HOUR_MS));
+            end(&mut node);
+            node.reopen();
+            assert_eq!(node.recall("key"), [RetryCancelled]);
+        }
+    }
+}
+
+#[test]
+fn a_recall_that_answered_revoked_is_not_repeated_as_recalled() {
+    let mut node = running(QueueSettings { attempts_max: 1, ..Default::default() });
+    node.run_until(HOUR_MS);
+    node.upsert(replacing("second", HOUR_MS));
+    assert_eq!([node.recall("key"), node.recall("key")], [vec![Revoked], vec![Discarded, Revoked]]);
+}
+
+#[test]
 fn an_id_that_is_used_again_after_its_job_has_finished_names_a_new_job() {
     let mut node = running(QueueSettings::default());
     node.ack(0);

@@ -75,7 +75,7 @@ fn a_message_is_retried_if_its_successor_was_recalled() {
     let mut node = Node::plain();
     node.attach(1, 10);
     node.publish([replacing("A", 0), replacing("B", 0)]);
-    assert_eq!(node.recall("key"), [MutationOutcome::Leased, MutationOutcome::Done]);
+    assert_eq!(node.recall("key"), [MutationOutcome::Leased, MutationOutcome::RetryCancelled]);
     node.fail(0, 0);
     assert_eq!(node.bodies(), ["A", "A"]);
 }

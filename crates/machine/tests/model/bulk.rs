@@ -8,9 +8,10 @@ use dwell_machine::{
     BulkCounts, Filter, MoveMatching, MutateMatching, MutationOutcome, Refusal, Reply, Reschedule, ScanStart,
 };
 
+use crate::model::conflicts::Replacements;
 use crate::model::mutations::{Operation, Request, Skip};
 use crate::model::queues::lane_position;
-use crate::model::reference::{Message, Place, Reference};
+use crate::model::reference::{Exposure, Message, Place, Reference};
 
 impl Reference {
     pub fn mutate_matching(&mut self, mutate: &MutateMatching) -> Result<Reply, Refusal> {
@@ -35,7 +36,8 @@ impl Reference {
             && self.held_for(request.queue).any(|(_, message)| message.is_retained());
         let rescan = may_miss.then_some(ScanStart { at_ms: self.now_ms, last_sequence: self.last_sequence });
         let mut counts = BulkCounts::default();
-        for sequence in self.matching(request, filter) {
+        let matching = self.matching(request, filter);
+        for &sequence in &matching {
             // Reviving an earlier message may have replaced this one.
             if !self.messages.contains_key(&sequence) {
                 continue;
@@ -51,10 +53,30 @@ impl Reference {
                 }
                 self.rank_last(sequence);
             }
+            if request.operation == Operation::Recall && self.is_held_in_vain(sequence) {
+                self.recall_replaced(request, sequence, &matching, &mut counts);
+                continue;
+            }
             count_outcome(&mut counts, self.change(request, sequence));
         }
         self.allow_wake(request.queue);
         Reply::MutatedMatching { counts: Box::new(counts), next: None, rescan }
+    }
+
+    /// Recalls a held message that has replacements, unless one stays in each of its destinations.
+    fn recall_replaced(&mut self, request: Request, sequence: u64, matching: &[u64], counts: &mut BulkCounts) {
+        let stays = |it: &u64| !matching.contains(it) || self.messages[it].is_leased() && !request.revoke;
+        let was_received = |it: &u64| self.messages[it].is_leased() || self.messages[it].exposure != Exposure::Never;
+        let destinations = self.destinations(&self.messages[&sequence]);
+        let all: Vec<_> = destinations.iter().map(|queue| self.replacements(*queue, sequence)).collect();
+        if all.iter().all(|it| it.as_ref().is_some_and(|it| it.stored.iter().any(stays))) {
+            return count_skip(counts, Skip::Superseded);
+        }
+        let may_run =
+            |it: &Replacements| it.has_received_one || it.stored.iter().any(|it| stays(it) || was_received(it));
+        counts.retries_cancelled += u64::from(was_received(&sequence) || all.iter().flatten().any(may_run));
+        counts.mutated += 1;
+        self.change(request, sequence);
     }
 
     /// Returns the messages that a request selects, in processing order.

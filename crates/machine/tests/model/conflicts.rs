@@ -15,6 +15,13 @@ pub struct Conflicts {
     leased: Vec<u64>,
 }
 
+/// The newer messages that have replaced a held message in one queue.
+pub struct Replacements {
+    pub stored: Vec<u64>,
+    /// Whether a handler may have received one that is gone.
+    pub has_received_one: bool,
+}
+
 /// Returns the conflict handling of a stored message in a queue.
 pub fn action_in(record: &MessageRecord, queue: u64) -> Option<OnConflict> {
     let applies = [0, queue].contains(&record.conflict_queue);
@@ -94,16 +101,18 @@ impl Reference {
                 self.hand_over(newest, new);
             }
         }
-        self.inherited_exposure = self.inherited_exposure.max(self.exposure_of(&waiting));
-        self.replace_with(Conflicts { waiting, leased }, self.last_sequence + 1);
+        let conflicts = Conflicts { waiting, leased };
+        self.inherited_exposure = self.inherited_exposure.max(self.exposure_of(&conflicts));
+        self.replace_with(conflicts, self.last_sequence + 1);
         record.due_at_ms = result.due_at_ms;
         record.expires_at_ms = expiry(result.due_at_ms.max(self.now_ms), record.ttl_ms, record.published_expiry_ms);
         record.conflict_action = Some(options.action);
         (self.admit(queue, record, first_death), Some(result))
     }
 
-    fn exposure_of(&self, sequences: &[u64]) -> Exposure {
-        sequences.iter().map(|sequence| self.messages[sequence].exposure).max().unwrap_or_default()
+    fn exposure_of(&self, conflicts: &Conflicts) -> Exposure {
+        let waiting = conflicts.waiting.iter().map(|sequence| self.messages[sequence].exposure);
+        waiting.chain(conflicts.leased.iter().map(|_| Exposure::Received)).max().unwrap_or_default()
     }
 
     pub fn is_successor(&self, sequence: u64) -> bool {
@@ -136,21 +145,38 @@ impl Reference {
         messages.any(|it| it.record.content.message_id == id && (it.record.is_tracked || it.is_parked()))
     }
 
-    pub fn finish(&mut self, queue: u64, id: &str, version: u64) {
+    pub fn finish(&mut self, queue: u64, id: &str, version: u64, may_be_received: bool) {
         if self.is_tracked(id) {
             let finished = self.finished_versions.entry((queue, id.into())).or_default();
-            *finished = version.max(*finished);
+            finished.any = version.max(finished.any);
+            if may_be_received {
+                finished.received = version.max(finished.received);
+            }
         }
     }
 
-    /// Returns whether `queue` shows a held message, although it has already finished a replacement.
-    pub fn is_held_in_vain(&self, queue: u64, sequence: u64) -> bool {
-        let Message { record, queue: stored_in, .. } = &self.messages[&sequence];
+    /// Returns what has replaced a held message in one of its destinations, if anything has.
+    pub fn replacements(&self, queue: u64, sequence: u64) -> Option<Replacements> {
+        let record = &self.messages[&sequence].record;
         let is_returning = record.deaths.iter().any(|death| self.find(&death.queue).ok() == Some(queue));
+        let is_versioned = action_in(record, queue).is_some() || record.deaths.is_empty() || is_returning;
+        let own = version(record, sequence);
+        let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
+        let waiting = waiting.into_iter().filter(|it| self.can_still_run(*it) || self.messages[it].has_run());
+        let replaces = |it: &u64| {
+            let other = &self.messages[it].record;
+            replaces_in(other, queue) && version(other, *it) > own
+        };
+        let stored: Vec<u64> = waiting.chain(leased).filter(replaces).collect();
         let finished = self.finished_versions.get(&(queue, record.content.message_id.clone()));
-        *stored_in != queue
-            && (action_in(record, queue).is_some() || record.deaths.is_empty() || is_returning)
-            && finished.is_some_and(|it| *it > version(record, sequence))
+        let finished = finished.copied().unwrap_or_default();
+        let is_replaced = is_versioned && (finished.any > own || !stored.is_empty());
+        is_replaced.then_some(Replacements { stored, has_received_one: finished.received > own })
+    }
+
+    /// Returns whether any destination of a held message has a replacement for it.
+    pub fn is_held_in_vain(&self, sequence: u64) -> bool {
+        self.destinations(&self.messages[&sequence]).iter().any(|queue| self.replacements(*queue, sequence).is_some())
     }
 
     pub fn is_superseded(&self, queue: u64, record: &MessageRecord) -> bool {
@@ -159,16 +185,13 @@ impl Reference {
             return false;
         }
         let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
-        let has_replaced = |it: &Message| {
-            replaces_in(&it.record, queue)
-                && (it.delivery_count + it.requeued > 0 || it.exposure == Exposure::MayBeRunning)
-        };
+        let has_replaced = |it: &Message| replaces_in(&it.record, queue) && it.has_run();
         let waiting = waiting.into_iter().filter(|it| self.can_still_run(*it) || has_replaced(&self.messages[it]));
         let stored = waiting.chain(leased).filter_map(|sequence| {
             let other = &self.messages[&sequence].record;
             (action_in(record, queue).is_some() || replaces_in(other, queue)).then(|| version(other, sequence))
         });
-        let finished = self.finished_versions.get(&(queue, record.content.message_id.clone())).copied();
+        let finished = self.finished_versions.get(&(queue, record.content.message_id.clone())).map(|it| it.any);
         record.version != 0 && stored.chain(finished).any(|other| other > record.version)
     }
 
@@ -225,15 +248,15 @@ impl Reference {
         }
         let (queue, version) = (message.queue, self.lineage(sequence, message).version);
         let record = MessageRecord { version, ..message.record.clone() };
-        let waiting = self.conflicts(queue, &record.content, &record.routing_key).waiting;
+        let conflicts = self.conflicts(queue, &record.content, &record.routing_key);
         if self.is_superseded(queue, &record) || self.is_kept_out(queue, &record) {
             self.remove_replaced(sequence);
             return false;
         }
         if action_in(&record, queue).is_some() {
-            let exposure = self.exposure_of(&waiting);
+            let exposure = self.exposure_of(&conflicts);
             self.message(sequence).inherit(exposure);
-            self.replace_with(self.conflicts(queue, &record.content, &record.routing_key), sequence);
+            self.replace_with(conflicts, sequence);
         }
         true
     }

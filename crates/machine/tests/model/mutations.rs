@@ -108,11 +108,20 @@ impl Reference {
         sequences.retain(|sequence| *sequence > mutate.after);
         let has_more = sequences.len() > MUTATE_HANDLES_MAX;
         sequences.truncate(MUTATE_HANDLES_MAX);
-        let (mut outcomes, held) = self.change_each(request, &sequences)?;
         if request.operation == Operation::Recall && self.has_lost_ending(queue, &mutate.message_id) {
-            let removed = [MutationOutcome::Done, MutationOutcome::RetryCancelled, MutationOutcome::Failed];
-            outcomes.iter_mut().filter(|it| removed.contains(&it.1)).for_each(|it| it.1 = MutationOutcome::Revoked);
+            for &sequence in &sequences {
+                if self.check(request, sequence, &mut BTreeMap::new()).is_ok() {
+                    self.message(sequence).inherit(Exposure::MayBeRunning);
+                }
+            }
         }
+        let is_represented = |sequence: &u64| {
+            let replacements = self.replacements(queue, *sequence).filter(|_| self.messages[sequence].queue != queue);
+            replacements.is_some_and(|it| !it.has_received_one && !it.stored.is_empty())
+        };
+        let represented: Vec<u64> = sequences.iter().copied().filter(is_represented).collect();
+        let (mut outcomes, held) = self.change_each(request, &sequences)?;
+        outcomes.retain(|it| it.1 != MutationOutcome::Replaced || !represented.contains(&it.0));
         if request.operation == Operation::Recall && outcomes.iter().all(|it| it.1 == MutationOutcome::Replaced) {
             outcomes.retain(|_| has_more);
         }
@@ -216,7 +225,9 @@ impl Reference {
             Operation::Move(target) => self.check_arrival(sequence, target, reserved),
             _ if message.is_leased() && !request.revoke => Err(Skip::Leased),
             Operation::Reschedule(_) | Operation::Expire if message.has_ended() => Err(Skip::Failed),
-            Operation::Reschedule(_) if self.is_held_in_vain(request.queue, sequence) => Err(Skip::Superseded),
+            Operation::Reschedule(_) if message.queue != request.queue && self.is_held_in_vain(sequence) => {
+                Err(Skip::Superseded)
+            }
             Operation::Recall | Operation::Reschedule(_) | Operation::Expire => Ok(()),
         }
     }
@@ -254,7 +265,7 @@ impl Reference {
 
     /// Removes a message. If it was held, `queue` remembers that too.
     fn recall(&mut self, queue: u64, sequence: u64) -> MutationOutcome {
-        let (outcome, ending) = match self.is_held_in_vain(queue, sequence) {
+        let (outcome, ending) = match self.is_held_in_vain(sequence) {
             true => (MutationOutcome::Replaced, MutationOutcome::Replaced),
             false => self.messages[&sequence].recall_outcomes(),
         };
@@ -262,8 +273,8 @@ impl Reference {
             if outcome == MutationOutcome::Revoked { HistoryEventKind::Revoked } else { HistoryEventKind::Recalled };
         let message = self.remove_message(sequence, event.into());
         self.totals(message.queue).recalled += 1;
+        self.endings.entry(message.queue).or_default().last_mut().expect("the removal was recorded").2 = ending;
         if message.queue != queue {
-            self.endings.entry(message.queue).or_default().last_mut().expect("the removal was recorded").2 = ending;
             let message_id = message.record.content.message_id;
             self.record_in(queue, sequence, &message_id, event.into());
             self.endings.entry(queue).or_default().push((sequence, message_id, ending));

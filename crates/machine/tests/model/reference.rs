@@ -58,6 +58,14 @@ pub enum Place {
     },
 }
 
+/// The newest versions of a message ID that a queue has finished.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Finished {
+    pub any: u64,
+    /// The newest one that a handler may have received.
+    pub received: u64,
+}
+
 /// How far a job has come with any handler: in any queue, before any retry, or as a message that it has replaced.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exposure {
@@ -125,6 +133,10 @@ impl Message {
 
     pub fn is_leased(&self) -> bool {
         matches!(self.place, Place::Leased { .. })
+    }
+
+    pub fn has_run(&self) -> bool {
+        self.delivery_count + self.requeued > 0 || self.exposure == Exposure::MayBeRunning
     }
 
     pub fn inherit(&mut self, exposure: Exposure) {
@@ -276,7 +288,7 @@ pub struct Reference {
     /// The messages removed from each queue, oldest first, as (sequence number, message ID, final outcome) tuples.
     pub endings: BTreeMap<u64, Vec<(u64, String, MutationOutcome)>>,
     /// The version below which messages may not arrive, by queue and message ID.
-    pub finished_versions: BTreeMap<(u64, String), u64>,
+    pub finished_versions: BTreeMap<(u64, String), Finished>,
     /// The indexes in `endings` of the messages that died after a lost lease, by queue.
     pub lost_endings: BTreeSet<(u64, usize)>,
     pub last_queue: u64,
@@ -561,7 +573,8 @@ impl Reference {
             _ => !routes_due,
         };
         if is_final && replaces_in(&record, queue) {
-            self.finish(queue, &record.content.message_id, if record.version == 0 { sequence } else { record.version });
+            let version = if record.version == 0 { sequence } else { record.version };
+            self.finish(queue, &record.content.message_id, version, end != MutationOutcome::Recalled);
         }
         if lease_lost && matches!(end, MutationOutcome::Expired | MutationOutcome::Discarded) {
             self.lost_endings.insert((queue, self.endings.get(&queue).map_or(0, Vec::len)));

@@ -24,10 +24,19 @@ pub fn check(trace: &Trace) -> Checked {
                     .flat_map(|it| &it.messages)
                     .any(|other| other.shares_id(it) && other.sequence > it.sequence)
         };
-        let missed = selected
+        let left = selected
             .clone()
             .filter(|it| !is_outdated(it))
-            .find(|it| step.has_job(it.job) && (is_bound && it.is_waiting() || it.place == Place::Queue));
+            .filter(|it| step.has_job(it.job) && (is_bound && it.is_waiting() || it.place == Place::Queue));
+        // A bulk recall reports the held messages that it skips because their replacements stay.
+        let (superseded, others): (Vec<&Message>, Vec<&Message>) = left.partition(|it| {
+            it.place == Place::Exchange && step.messages.iter().any(|new| new.shares_id(it) && new.job > it.job)
+        });
+        let reported = match &step.reply {
+            Reply::MutatedMatching { counts, .. } => counts.skipped.superseded as usize,
+            _ => 0,
+        };
+        let missed = others.first().or(superseded.get(reported));
         ensure!(step, missed.is_none(), "the recall missed {missed:?}");
         let removed: Vec<usize> = selected.map(|it| it.job).filter(|job| !step.has_job(*job)).collect();
         let is_done = match &step.reply {

@@ -186,9 +186,10 @@ impl Conflicts {
         Ok(is_kept)
     }
 
-    /// Returns whether a handler has received one of the waiting messages.
+    /// Returns whether a handler has received one of the messages. A successor continues the job of a leased message,
+    /// however that lease ends.
     pub fn was_received(&self) -> bool {
-        self.waiting.iter().any(|old| old.ticket.was_received())
+        !self.leased.is_empty() || self.waiting.iter().any(|old| old.ticket.was_received())
     }
 
     /// Returns whether a handler may still be running one of the waiting messages.

@@ -98,6 +98,7 @@ pub fn end(
             ticket.message_id,
             row.version_or(sequence),
             &row.publisher,
+            removal != Removal::Recalled(EndingKind::Recalled),
         )?;
     }
     record_outcome(step, queue_id, sequence, ticket, removal)?;

@@ -97,7 +97,6 @@ pub fn yield_to_successor(
         withdraw(step, queue_id, &found)?;
         step.timers.disarm_expiry(step.store, queue_id, successor, heir.expires_at_ms)?;
         heir.lease_lost |= ticket.lease_lost;
-        heir.received_earlier = true;
         if ticket.group != 0 && ticket.group == heir.group && position.due_at_ms <= step.clock.now_ms() {
             step.ordering_groups(queue_id).hand_over(ticket.group, sequence, successor)?;
         }

@@ -10,7 +10,7 @@ use crate::command::{Mutate, MutateById, Mutation};
 use crate::limits::{
     COPIED_BYTES_MAX, ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, HOLDING_QUEUES_MAX, MUTATE_BYTES_MAX, MUTATE_HANDLES_MAX,
 };
-use crate::record::{EndingKind, EndingRecord, HeldMessages, MutationOutcome};
+use crate::record::{EndingKind, EndingRecord, HeldMessages, MutationOutcome, QueueKind};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::state::mutation_rules::{Operation, Request, Skip};
@@ -37,10 +37,11 @@ pub fn by_handle(step: &mut Step<'_, impl Store>, command: Mutate) -> ApplyResul
     idempotence::once(step, command.producer, is_publish_reply, |step| {
         let request = request(step, &command.queue, command.mutation, command.revoke, &command.recall_pattern)?;
         let holdings = step.contents(request.queue_id).holding_queues();
-        if !holdings.is_empty() || can_be_refused(step, &request) {
+        let reads_held = !holdings.is_empty() || step.queues[request.queue_id].kind() == QueueKind::Holding;
+        if reads_held || can_be_refused(step, &request) {
             check(step, &request, &holdings, &command.sequences, COPIED_BYTES_MAX as u64)?;
         }
-        let mut results = mutate(step, &request, &holdings, &command.sequences)?;
+        let mut results = mutate(step, &request, &holdings, &command.sequences, false)?;
         report_routed(step, request.queue_id, &mut results.outcomes)?;
         Ok(results.into_reply(false))
     })
@@ -62,18 +63,19 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
             return Err(Refusal::TooManyHeldWithId { queue: command.queue.clone() }.into());
         }
         let holdings = if page.entries.is_empty() { Vec::new() } else { step.contents(queue_id).holding_queues() };
+        let represented = find_represented(step, &request, &page)?;
         remove_collisions(step, queue_id, &command.message_id, &mut page)?;
         if can_be_refused(step, &request) {
             check(step, &request, &holdings, &page.sequences, u64::MAX)?;
         }
-        let mut results = mutate(step, &request, &holdings, &page.sequences)?;
+        let is_recall = matches!(command.mutation, Some(Mutation::Recall(_)));
+        let may_be_running = is_recall && !page.sequences.is_empty() && has_lost_lease(step, queue_id, hash)?;
+        let mut results = mutate(step, &request, &holdings, &page.sequences, may_be_running)?;
         let outcomes = &mut results.outcomes;
-        if matches!(command.mutation, Some(Mutation::Recall(_))) {
-            report_lost_leases(step, queue_id, hash, outcomes)?;
-            // The caller wants to know what became of the replacement.
-            if !page.has_more && outcomes.iter().all(|it| it.1 == MutationOutcome::Replaced) {
-                outcomes.clear();
-            }
+        // The caller wants to know what became of the replacement.
+        outcomes.retain(|it| it.1 != MutationOutcome::Replaced || !represented.contains(&it.0));
+        if is_recall && !page.has_more && outcomes.iter().all(|it| it.1 == MutationOutcome::Replaced) {
+            outcomes.clear();
         }
         if outcomes.is_empty() && !page.has_more && !request.is_retry() {
             *outcomes = past_outcomes(step, queue_id, hash, command.after)?;
@@ -144,6 +146,25 @@ fn find_failed_jobs(step: &Step<'_, impl Store>, queue_id: u64, hash: u64, after
     Ok(page)
 }
 
+/// Returns the held messages of a page for which their replacements on that page answer completely.
+fn find_represented(step: &mut Step<'_, impl Store>, request: &Request<'_>, page: &IdPage) -> StoreResult<Vec<u64>> {
+    let reserved = BTreeMap::new();
+    let mut bytes_read = 0;
+    let mut represented = Vec::new();
+    let (_, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
+    for (&sequence, entry) in &page.entries {
+        if let [Some(it)] = &request.replacements(&mut context, entry)?[..]
+            && !it.has_received_one
+            && !it.stored.is_empty()
+            && it.stored.iter().all(|found| page.sequences.contains(&found.position.sequence))
+        {
+            represented.push(sequence);
+        }
+    }
+    step.budget.charge_matches(0, usize::try_from(bytes_read).unwrap_or(usize::MAX));
+    Ok(represented)
+}
+
 /// Removes the messages from a page that share only the hash of their ID.
 fn remove_collisions(
     step: &mut Step<'_, impl Store>,
@@ -199,11 +220,14 @@ fn check(
 }
 
 /// Applies a request to each message in turn. It looks each one up again, because one change can affect the next.
+///
+/// With `may_be_running`, each message counts as one whose lease was lost.
 fn mutate(
     step: &mut Step<'_, impl Store>,
     request: &Request<'_>,
     holdings: &[u64],
     sequences: &[u64],
+    may_be_running: bool,
 ) -> StoreResult<Results> {
     let mut results = Results::default();
     let reserved = BTreeMap::new();
@@ -216,7 +240,10 @@ fn mutate(
         };
         let outcome = match decision {
             None => past_outcome(step, request.queue_id, sequence)?,
-            Some(Ok(change)) => action::apply(step, request, change, Rank::Keep)?,
+            Some(Ok(mut change)) => {
+                change.found.ticket.lease_lost |= may_be_running;
+                action::apply(step, request, change, Rank::Keep)?
+            }
             Some(Err(Skip::Held(holding))) => {
                 results.held.entry(step.queues[holding].name.clone()).or_default().push(sequence);
                 MutationOutcome::Held
@@ -284,26 +311,15 @@ fn report_routed(
     Ok(())
 }
 
-/// Makes a recall by ID admit that a handler may still be running an earlier message with that ID.
-fn report_lost_leases(
-    step: &mut Step<'_, impl Store>,
-    queue_id: u64,
-    hash: u64,
-    outcomes: &mut [(u64, MutationOutcome)],
-) -> StoreResult<()> {
-    use MutationOutcome::{Done, Failed, RetryCancelled};
+/// Returns whether a handler may still be running a message that has left the queue, by the hash of its ID.
+fn has_lost_lease(step: &mut Step<'_, impl Store>, queue_id: u64, hash: u64) -> StoreResult<bool> {
     let queue = &step.queues[queue_id];
     let forgotten = queue.outcomes.appended().saturating_sub(ENDINGS_KEPT_MIN + ENDINGS_PER_ROW);
-    if outcomes.is_empty() || queue.last_lost_ending() <= forgotten {
-        return Ok(());
+    if queue.last_lost_ending() <= forgotten {
+        return Ok(false);
     }
     let log = step.scratch.outcomes.read(step.store, queue_id, &queue.outcomes)?;
-    if log.iter().any(|ending| ending.lease_lost && ending.message_id == hash) {
-        for (_, outcome) in outcomes.iter_mut().filter(|it| matches!(it.1, Done | RetryCancelled | Failed)) {
-            *outcome = MutationOutcome::Revoked;
-        }
-    }
-    Ok(())
+    Ok(log.iter().any(|ending| ending.lease_lost && ending.message_id == hash))
 }
 
 fn to_outcome(ending: &EndingRecord) -> MutationOutcome {

@@ -4,8 +4,7 @@ use super::counted::Verdict;
 use super::{RESOLVE_BYTES_MAX, Search, SearchPurpose, may_match, sequence_range};
 use crate::machine::core::Machine;
 use crate::record::{MessageRecord, QueueKind};
-use crate::state::Queue;
-use crate::store::{RecordKey, StoreRead, StoreResult, Table};
+use crate::store::{RecordKey, StoreRead, StoreResult};
 
 /// The number of steps for which the catch-up pass waits for messages that are between two queues.
 const CATCH_UP_WAITS_MAX: u32 = 1000;
@@ -52,9 +51,12 @@ impl Search {
                 return Ok(());
             }
             self.may_be_incomplete = true;
+        } else if !self.deferred.is_empty() {
+            self.candidates.extend(self.deferred.drain(..));
+            return Ok(());
         }
-        let departures = |id: u64| queues.live(id).map(Queue::departures);
-        let is_settled = self.is_catching_up() && self.watched.iter().all(|(id, before)| departures(*id) == *before);
+        let is_settled =
+            self.is_catching_up() && self.watched.iter().all(|(id, before)| self.exits(machine, *id) == *before);
         let is_outpaced = self.is_catching_up() && self.examined > self.total + self.total.max(CATCH_UP_RECORDS_MAX);
         if is_settled || is_outpaced || self.catch_up_passes == CATCH_UP_PASSES_MAX {
             self.may_be_incomplete |= !is_settled;
@@ -65,10 +67,15 @@ impl Search {
         self.counted.end_pass();
         self.add_new_queues(machine, allows);
         let (mut grown, mut added) = (Vec::new(), 0);
+        let watches_replacements = self.watches_replacements();
         for (&id, published) in &mut self.published {
             let Some(queue) = queues.live(id) else { continue };
             if queue.totals.published > *published && may_match(&self.filter, self.purpose, queue) {
-                self.ranges.push_back(sequence_range(id, self.covered_sequence + 1, last_sequence));
+                let range = sequence_range(id, self.covered_sequence + 1, last_sequence);
+                if watches_replacements && queue.totals.replaced > 0 {
+                    self.new_places.push_back(range.clone());
+                }
+                self.ranges.push_back(range);
                 grown.push(id);
                 added += queue.totals.published - *published;
             }
@@ -76,10 +83,16 @@ impl Search {
         }
         self.covered_sequence = last_sequence;
         if added <= ATOMIC_PASS_RECORDS_MAX && self.read_pass(store)? {
-            grown = self.candidates.iter().map(|it| it.at.queue).collect();
+            grown = self.candidates.iter().filter(|it| !it.is_late).map(|it| it.at.queue).collect();
         }
-        self.watched = grown.into_iter().map(|id| (id, departures(id))).collect();
+        self.watched = grown.into_iter().map(|id| (id, self.exits(machine, id))).collect();
         Ok(())
+    }
+
+    /// Returns the number of a queue's messages whose jobs have continued in new records.
+    fn exits(&self, machine: &Machine, id: u64) -> Option<u64> {
+        let queue = machine.state.queues.live(id)?;
+        Some(queue.departures() + if self.watches_replacements() { queue.totals.replaced } else { 0 })
     }
 
     /// Extends the search to the queues that were created during the previous pass.
@@ -101,8 +114,8 @@ impl Search {
     fn read_pass(&mut self, store: &impl StoreRead) -> StoreResult<bool> {
         let mut bytes_read = 0;
         while bytes_read < RESOLVE_BYTES_MAX {
-            let Some(range) = self.ranges.front() else { return Ok(true) };
-            let rows = store.scan(Table::Messages, &range.start, &range.end, 1)?;
+            let Some((table, range)) = self.next_read() else { return Ok(true) };
+            let rows = store.scan(table, &range.start, &range.end, 1)?;
             bytes_read += rows.last().map_or(0, |(_, value)| value.size() as u64);
             let last = rows.last().map(|(row_key, _)| row_key.clone());
             self.sift(store, rows, last)?;

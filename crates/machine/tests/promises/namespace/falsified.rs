@@ -1,6 +1,6 @@
 //! Shows that each check can fail, by falsifying the trace of a correct run.
 
-use dwell_machine::{FailedSettings, MessageState, MutationOutcome, QueueSettings};
+use dwell_machine::{ConflictAction, FailedSettings, MessageState, MutationOutcome, QueueSettings};
 
 use super::scenario::*;
 use super::trace::{Event, Message, Promise, Receipt, Step, Trace};
@@ -69,6 +69,16 @@ fn a_broker_that_misreports_a_recall_is_detected() {
     assert_detects(outcomes::check, fail_and(std::slice::from_ref(&recall)), answering(MutationOutcome::Done));
     let given_up = run(&[Op::Publish(job(A, 0)), Op::Receive(A), Op::Finish(0, Verdict::GiveUp), recall]);
     assert_detects(outcomes::check, given_up, answering(MutationOutcome::RetryCancelled));
+}
+
+#[test]
+fn a_recall_that_overlooks_another_message_of_the_job_is_detected() {
+    let replace = Op::Publish(Job { action: Some(ConflictAction::Replace), ..job(A, 2000) });
+    let recall = request(Verb::Recall, Target::Handle(0));
+    let held = run(&[Op::Publish(job(HOLDING, 1000)), replace.clone(), recall.clone()]);
+    assert_detects(outcomes::check, held, answering(MutationOutcome::Done));
+    let succeeded = run(&[Op::Publish(job(A, 0)), Op::Receive(A), replace, Op::Finish(0, Verdict::Ack), recall]);
+    assert_detects(outcomes::check, succeeded, answering(MutationOutcome::Done));
 }
 
 #[test]
