@@ -56,7 +56,7 @@ type Progress struct {
 	HoldingQueues []string
 	// QueuesDenied is the number of non-empty queues that an operation on all queues skipped for lack of permission.
 	QueuesDenied int
-	// MayBeIncomplete is true if the operation may have missed messages that moved between queues.
+	// MayBeIncomplete is true if the operation may have missed messages that moved between queues or were replaced.
 	MayBeIncomplete bool
 }
 

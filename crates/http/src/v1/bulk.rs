@@ -336,7 +336,7 @@ struct Progress {
     not_found: u64,
     /// The non-empty queues that were skipped because the user may not recall from them.
     queues_denied: u64,
-    /// True if matches may have been missed, because messages moved between queues meanwhile.
+    /// True if matches may have been missed, because messages moved between queues or were replaced meanwhile.
     may_be_incomplete: bool,
     /// The error that ended a streamed operation. One more batch may have been applied than the counts show.
     #[serde(skip_serializing_if = "Option::is_none")]

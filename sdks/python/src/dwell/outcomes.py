@@ -215,7 +215,7 @@ class Progress:
     queues_denied: int = 0
     """The number of non-empty queues that an operation on all queues skipped for lack of permission."""
     may_be_incomplete: bool = False
-    """True if the operation may have missed messages that moved between queues."""
+    """True if the operation may have missed messages that moved between queues or were replaced."""
 
     def __bool__(self) -> bool:
         return self.complete and not (self.revoked or self.retries_cancelled or self.failed_removed)

@@ -64,7 +64,10 @@ pub fn check_complete(progress: &MutationProgress, invocation: &Invocation) -> a
         bail!("{messages} could not be {}{advice}", invocation.verb.done());
     }
     ensure!(queues_denied == 0, "skipped {} from which you may not recall", output::plural(queues_denied, "queue"));
-    ensure!(!progress.may_be_incomplete, "messages that moved between queues may have been missed; run `dwell search`");
+    ensure!(
+        !progress.may_be_incomplete,
+        "messages that moved or were replaced may have been missed; run `dwell search`"
+    );
     ensure!(not_found == 0, "{} could not be found; run `dwell get` to see why", output::plural(not_found, "message"));
     Ok(())
 }
