@@ -32,7 +32,7 @@ pub enum ExportError {
 /// Writes the messages of `queue` that are in one of `states` and match `filter`, earliest first.
 ///
 /// A message that exists throughout the call is considered exactly once. The messages pass through a temporary file,
-/// and each takes about 50 bytes of memory. Writes block the calling thread.
+/// and each takes about 60 bytes of memory. Writes block the calling thread.
 ///
 /// # Errors
 /// Nothing has been written after any error other than [`ExportError::Output`].

@@ -27,9 +27,12 @@ pub struct Exported {
 }
 
 /// A message's sort keys, and its place in the file.
+#[derive(Clone, Copy)]
 struct Entry {
     due_at_ms: i64,
     rank: u64,
+    sequence: u64,
+    id_hash: u64,
     group_hash: u64,
     blocks_group: bool,
     offset: u64,
@@ -44,6 +47,8 @@ pub struct Spool<'a> {
     held: HashSet<u64>,
     /// The due time of the message that occupies each group, by the hash of the group.
     blocked_until_ms: HashMap<u64, i64>,
+    /// The hashes of the IDs with a conflict action, which only a holding queue exports.
+    contested: HashSet<u64>,
     counts: Exported,
 }
 
@@ -56,6 +61,7 @@ impl<'a> Spool<'a> {
             entries: Vec::new(),
             held: HashSet::new(),
             blocked_until_ms: HashMap::new(),
+            contested: HashSet::new(),
             counts: Exported::default(),
         })
     }
@@ -77,7 +83,7 @@ impl<'a> Spool<'a> {
         if message.held {
             self.held.extend(numbers);
         }
-        let v1::ExportedMessage { publish, rank, blocks_group, .. } = message;
+        let v1::ExportedMessage { publish, sequence, rank, blocks_group, .. } = message;
         let publish = publish.unwrap_or_default();
         let Some(Visible::DueAtMs(due_at_ms)) = publish.timing.and_then(|timing| timing.visible) else {
             return Err(io::Error::other("the server sent a message without a due time"));
@@ -87,17 +93,31 @@ impl<'a> Spool<'a> {
             let until_ms = self.blocked_until_ms.entry(group_hash).or_default();
             *until_ms = due_at_ms.max(*until_ms);
         }
+        let id_hash = XxHash3_64::oneshot(publish.message.as_ref().map_or(&[], |it| it.message_id.as_bytes()));
+        if publish.on_conflict.is_some() {
+            self.contested.insert(id_hash);
+        }
         let offset = self.entries.last().map_or(0, |last| last.offset + last.bytes as u64);
-        self.entries.push(Entry { due_at_ms, rank, group_hash, blocks_group, offset, bytes: encoded.len() });
+        self.entries.push(Entry {
+            due_at_ms,
+            rank,
+            sequence,
+            id_hash,
+            group_hash,
+            blocks_group,
+            offset,
+            bytes: encoded.len(),
+        });
         self.file.write_all(&encoded)
     }
 
     /// Writes the messages as lines. Those that wait behind a retry in their group get its due time and follow it.
     pub fn write(self, output: impl Write) -> io::Result<Exported> {
-        let Spool { mut file, mut entries, blocked_until_ms, mut counts, .. } = self;
+        let Spool { mut file, mut entries, blocked_until_ms, contested, mut counts, .. } = self;
         file.flush()?;
         let start_ms = |it: &Entry| it.due_at_ms.max(blocked_until_ms.get(&it.group_hash).copied().unwrap_or(0));
         entries.sort_unstable_by_key(|it| (start_ms(it), !it.blocks_group, it.due_at_ms, it.rank));
+        restore_versions(&mut entries, &contested);
         let mut output = BufWriter::new(output);
         for entry in &entries {
             let mut encoded = vec![0_u8; entry.bytes];
@@ -112,6 +132,18 @@ impl<'a> Spool<'a> {
         }
         output.flush()?;
         Ok(counts)
+    }
+}
+
+/// Puts the messages with each contested ID in publish order, because an import takes a later line for a newer version.
+/// All other messages keep their places, so those that are overdue at the import are still routed in due order.
+fn restore_versions(entries: &mut [Entry], contested: &HashSet<u64>) {
+    let mut places: Vec<usize> = (0..entries.len()).filter(|at| contested.contains(&entries[*at].id_hash)).collect();
+    places.sort_by_key(|at| entries[*at].id_hash);
+    let mut versions: Vec<Entry> = places.iter().map(|at| entries[*at]).collect();
+    versions.sort_unstable_by_key(|it| (it.id_hash, it.sequence));
+    for (at, version) in places.into_iter().zip(versions) {
+        entries[at] = version;
     }
 }
 
@@ -161,6 +193,27 @@ mod tests {
         let held = |sequence| v1::ExportedMessage { held: true, origin: sequence, ..message(sequence, 10, "") };
         let routed = |sequence, origin| v1::ExportedMessage { origin, ..message(sequence, 10, "") };
         assert_eq!(written(vec![held(1), held(2), routed(2, 0), routed(4, 0), routed(5, 1), routed(6, 3)]).0, "1246");
+    }
+
+    #[test]
+    fn versions_that_have_yet_to_conflict_are_written_in_publish_order() {
+        for has_action in [[true, false], [false, true], [true, true]] {
+            let mut spool = Spool::new(&[v1::MessageState::Scheduled]).unwrap();
+            for (sequence, due_at_ms, has_action) in [(1, 30, has_action[0]), (2, 10, has_action[1])] {
+                let mut version = message(sequence, due_at_ms, "");
+                let publish = version.publish.as_mut().unwrap();
+                publish.message.as_mut().unwrap().message_id = "key".to_owned();
+                let keep = v1::OnConflict { action: v1::ConflictAction::Keep.into(), max_wait_ms: 0 };
+                publish.on_conflict = has_action.then_some(keep);
+                spool.push(version).unwrap();
+            }
+            spool.push(message(3, 5, "")).unwrap();
+            let mut output = Vec::new();
+            spool.write(&mut output).unwrap();
+            let text = String::from_utf8(output).unwrap();
+            let due = text.lines().map(|it| line::parse(it.as_bytes()).unwrap().timing.unwrap().visible.unwrap());
+            assert_eq!(due.collect::<Vec<_>>(), [5, 30, 10].map(Visible::DueAtMs));
+        }
     }
 
     #[test]

@@ -239,7 +239,8 @@ impl Scan<'_> {
             held::mark_delay_applied(&mut view.record.content);
         }
         let predicted = if awaits_routing {
-            Some(found.clone())
+            let is_superseded = outlook::is_held_in_vain(&machine.state, store, source, &found, &mut self.bytes_read)?;
+            (!is_superseded).then(|| found.clone())
         } else {
             self.outlook.predict(store, &found, &record, &mut self.bytes_read)?
         };

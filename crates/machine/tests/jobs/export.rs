@@ -69,6 +69,17 @@ fn a_held_message_that_a_newer_one_supersedes_is_not_imported() {
 }
 
 #[test]
+fn a_holding_queue_omits_a_message_that_every_destination_supersedes() {
+    for (bound, omission) in [(&[QUEUE][..], Some(Omission::Superseded)), (&[QUEUE, "other"], None), (&[], None)] {
+        let mut source = delayed(ExchangeKind::Direct, bound);
+        source.publish([later(version(None, "v1", 0), HOUR_MS), replacing("v2", 0)]);
+        assert_eq!(export(&source, HOLDING)[0].omission, omission);
+        source.start_worker(1);
+        assert_eq!(export(&source, HOLDING)[0].omission, omission);
+    }
+}
+
+#[test]
 fn a_newer_keep_gives_way_to_a_held_message_that_arrives_before_it_is_due() {
     let mut source = delayed(ExchangeKind::Direct, &[QUEUE]);
     source.publish([later(version(None, "v1", 0), MINUTE_MS), keyed(ConflictAction::Keep, "v2", HOUR_MS)]);

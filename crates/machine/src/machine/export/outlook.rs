@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::command::ConflictAction;
 use crate::record::MessageRecord;
 use crate::state::versions::Arrival;
-use crate::state::{Entry, Located, MessageState, Queue, RecallPatterns, State, message_records, messages};
+use crate::state::{Entry, Held, Located, MessageState, Queue, RecallPatterns, State, message_records, messages};
 use crate::store::{StoreRead, StoreResult};
 
 /// The minimum charge for reading another message with the same ID, in bytes.
@@ -33,6 +33,32 @@ impl Version {
     fn waits_beyond(&self, at_ms: u64) -> bool {
         self.found.state == MessageState::Scheduled && self.due_ms() > at_ms
     }
+}
+
+/// Returns whether a message of a holding queue has destinations, and each of them has a newer one that supersedes it.
+/// Conflicts among held messages do not count, because the import resolves them again.
+pub(super) fn is_held_in_vain(
+    state: &State,
+    store: &impl StoreRead,
+    holding: &Queue,
+    found: &Located,
+    bytes_read: &mut u64,
+) -> StoreResult<bool> {
+    if found.ticket.message_id == 0 {
+        return Ok(false);
+    }
+    let Some(held) = Held::read(store, &state.topology, holding, found, bytes_read)? else { return Ok(false) };
+    let version = held.row.version_or(found.position.sequence);
+    for destination in &held.destinations {
+        let mut outlook = Outlook::new(state, &state.queues[*destination]);
+        let arrival = outlook.arrival(&held.row, version);
+        if arrival.superseded_by(store, &mut outlook.patterns, bytes_read)?.is_none()
+            || outlook.predict(store, found, &held.row, bytes_read)?.is_some()
+        {
+            return Ok(false);
+        }
+    }
+    Ok(!held.destinations.is_empty())
 }
 
 /// The predictions for one queue.
