@@ -148,6 +148,9 @@ pub struct Death {
     /// Whether an AMQP message reached the queue with additional routing keys.
     #[prost(bool, tag = "12")]
     pub had_additional_keys: bool,
+    /// Whether the message was already a dead letter in the queue, and only expired or overflowed there.
+    #[prost(bool, tag = "20")]
+    pub passed_on: bool,
 }
 
 /// The reason that a message was dead-lettered.
@@ -443,6 +446,11 @@ impl DeathRecord {
         self.ticket.size().saturating_add(self.failure_bytes())
     }
 
+    /// Returns whether a dead letter leaves its dead-letter queue without failing again.
+    pub fn passes_on(&self) -> bool {
+        self.ticket.is_dead_letter && !self.reason().is_verdict()
+    }
+
     /// Builds the history entry for a message that leaves `queue`. A retained message left it when it was retained.
     pub fn history_entry(&self, queue: &str, message: &MessageRecord, now_ms: u64) -> Death {
         let at_ms = if self.retained_at_ms == 0 { now_ms } else { self.retained_at_ms };
@@ -530,13 +538,22 @@ impl MessageRecord {
     /// Records the queue and sequence number that a dead-lettered or moved message leaves.
     pub(crate) fn leave(&mut self, queue: u64, sequence: u64, ticket: &Ticket, was_only_delayed: bool) {
         let attempts = self.earlier_attempts().saturating_add(ticket.delivery_count);
-        let ttl_ms = if ticket.zero_ttl { 0 } else { self.published_ttl_ms };
+        let ttl_ms = match &self.moved_from {
+            Some(from) if ticket.is_dead_letter => from.ttl_ms,
+            _ if ticket.zero_ttl => 0,
+            _ => self.published_ttl_ms,
+        };
         // A dead letter does not expire, but its job still has a deadline.
         let earlier_ms =
             self.moved_from.as_ref().filter(|from| !from.was_only_delayed).map_or(0, |from| from.expires_at_ms);
         let expires_at_ms = min_nonzero(self.published_expiry_ms, earlier_ms);
         let from = MovedFrom { queue, sequence, attempts, was_only_delayed, ttl_ms, expires_at_ms };
         self.moved_from = Some(Box::new(from));
+    }
+
+    /// Returns the death with which the job last failed, however many dead-letter queues have passed it on since.
+    pub(crate) fn failure(&self) -> Option<&Death> {
+        self.deaths.iter().find(|death| !death.passed_on).or(self.deaths.last())
     }
 
     /// Gives a dead letter the TTL and expiry time back that it had when it failed.
@@ -553,6 +570,7 @@ impl MessageRecord {
         let mut recent = self.deaths.iter().take_while(|death| !death.moved);
         let Some(latest) = recent.next() else { return false };
         let has_returned = latest.queue == queue
+            || self.failure().is_some_and(|death| death.queue == queue)
             || latest.reason() == DeathReason::Expired && recent.any(|death| death.queue == queue);
         !has_returned && self.moved_from.as_ref().is_none_or(|from| !from.was_only_delayed)
     }

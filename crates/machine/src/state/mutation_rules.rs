@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::contents::Entry;
 use super::held::Held;
 use super::message_records;
-use super::messages::{Located, MessageState};
+use super::messages::{self, Located, MessageState};
 use super::queue::Load;
 use super::queues::Queues;
 use super::recall_patterns::RecallPatterns;
@@ -226,9 +226,11 @@ fn decide_arrival(
     let missing = || corrupt(Table::Messages, format!("indexed message {sequence} of queue {queue_id} is missing"));
     let mut row =
         Arc::unwrap_or_clone(message_records::read(store, queue_id, sequence, &found.ticket)?.ok_or_else(missing)?);
-    let target = match (to, row.deaths.first()) {
+    let has_failed_here = found.state.is_parked()
+        && !messages::read_parked(store, &queues[queue_id], sequence)?.is_some_and(|it| it.passes_on());
+    let target = match (to, row.failure()) {
         (Some(target), _) => target,
-        (None, Some(death)) if !found.state.is_parked() => match queues.find(&death.queue) {
+        (None, Some(death)) if !has_failed_here => match queues.find(&death.queue) {
             Some(origin) => origin.id,
             None => return Ok(Err(Skip::QueueMissing(death.queue.clone()))),
         },
@@ -251,7 +253,7 @@ fn decide_arrival(
         return Ok(Err(Skip::Superseded));
     }
     // A retry does not inherit a delay from the dead-letter queue. But a job that overflowed may not be due yet.
-    let has_overflowed = row.deaths.first().is_some_and(|death| death.reason() == DeathReason::Overflow);
+    let has_overflowed = row.failure().is_some_and(|death| death.reason() == DeathReason::Overflow);
     row.due_at_ms = if to.is_none() && !has_overflowed { now_ms } else { found.position.due_at_ms };
     let action = if to.is_none() && target == queue_id { Action::Revive } else { Action::Move(target, Box::new(row)) };
     let change = Change { queue_id, found: found.clone(), action, replacements: Vec::new() };

@@ -221,6 +221,24 @@ fn a_job_keeps_its_deadline_through_several_dead_letter_queues() {
 }
 
 #[test]
+fn a_retry_returns_a_job_to_where_it_failed_through_several_dead_letter_queues() {
+    for kept_in in ["archive", "dead"] {
+        let mut node = with_one_attempt(dead_letters_to("dead"));
+        node.apply(declare("dead", QueueSettings { message_ttl_ms: 10, ..dead_letters_to("archive") }));
+        // Without its target, `dead` retains the letter.
+        node.apply(declare(kept_in, node.machine.queue(kept_in).map(|it| it.settings).unwrap_or_default()));
+        node.publish([PublishMessage { ttl_ms: 50, ..named("a") }]);
+        for run in 0..2 {
+            node.reject(run);
+            node.run_until(node.machine.now_ms() + HOUR_MS);
+            assert_eq!(node.bulk(retry_all(kept_in)).mutated, 1);
+            let view = node.machine.message(&node.store, QUEUE, node.runs[run + 1].lease.sequence).unwrap().unwrap();
+            assert_eq!(view.expires_at_ms, node.machine.now_ms() + 50);
+        }
+    }
+}
+
+#[test]
 fn a_retry_does_not_inherit_the_delay_of_the_dead_letter_queue() {
     let mut node = with_one_attempt(dead_letters_to("dead"));
     node.apply(declare("dead", QueueSettings { default_delay_ms: HOUR_MS, ..Default::default() }));

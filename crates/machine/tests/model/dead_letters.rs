@@ -8,7 +8,7 @@ use dwell_machine::{
 };
 
 use crate::model::failed::keeps_failed;
-use crate::model::moves::moved_from;
+use crate::model::moves::{failure, moved_from};
 use crate::model::publish::{earliest, expiry};
 use crate::model::reference::{Dead, Message, Queue, Reference};
 use crate::model::retention::retains;
@@ -151,6 +151,7 @@ impl Reference {
             first_at_ms: dead.at_ms,
             last_at_ms: dead.at_ms,
             error: dead.error.clone(),
+            passed_on: dead.message.is_passed_on(reason),
             ..Death::default()
         };
         let first = dead.message.first_death.clone().unwrap_or_else(|| present.clone());
@@ -204,7 +205,7 @@ pub fn is_dead_letter(record: &MessageRecord, queue: &str) -> bool {
     let recent: Vec<&Death> = record.deaths.iter().take_while(|death| !death.moved).collect();
     let Some(latest) = recent.first() else { return false };
     let considered = if latest.reason() == DeathReason::Expired { &recent[..] } else { &recent[..1] };
-    considered.iter().all(|death| death.queue != queue)
+    considered.iter().copied().chain(failure(&record.deaths)).all(|death| death.queue != queue)
         && !record.moved_from.as_ref().is_some_and(|it| it.was_only_delayed)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dwell_machine::{DeathReason, HistoryEventKind, MessageRecord, MovedFrom, Reschedule};
+use dwell_machine::{Death, DeathReason, HistoryEventKind, MessageRecord, MovedFrom, Reschedule};
 
 use crate::model::conflicts::action_in;
 use crate::model::mutations::Skip;
@@ -13,10 +13,11 @@ impl Reference {
     /// Returns the queue in which a failed job has failed.
     pub fn origin(&self, sequence: u64) -> Result<u64, Skip> {
         let message = &self.messages[&sequence];
-        if message.is_parked() {
+        let is_on_its_way = matches!(message.place, Place::Retained(Some(reason)) if message.is_passed_on(reason));
+        if message.is_parked() && !is_on_its_way {
             return Ok(message.queue);
         }
-        let name = &message.record.deaths[0].queue;
+        let name = &failure(&message.record.deaths).expect("a dead letter has a death").queue;
         self.find(name).map_err(|_| Skip::QueueMissing(name.clone()))
     }
 
@@ -58,7 +59,7 @@ impl Reference {
         if origin != self.messages[&sequence].queue {
             let now_ms = self.now_ms;
             let message = self.message(sequence);
-            if message.record.deaths[0].reason() != DeathReason::Overflow {
+            if failure(&message.record.deaths).is_none_or(|death| death.reason() != DeathReason::Overflow) {
                 message.due_at_ms = now_ms;
             }
             return self.move_to(sequence, origin);
@@ -81,7 +82,7 @@ impl Reference {
         let mut deaths = record.deaths.clone();
         deaths.iter_mut().take(1).for_each(|death| death.moved = true);
         // A message that returns to the queue in which it failed has its former exchange and routing key again.
-        let came_by = deaths.first().filter(|death| death.queue == queue.name && !death.exchange.is_empty());
+        let came_by = failure(&deaths).filter(|death| death.queue == queue.name && !death.exchange.is_empty());
         let (exchange, routing_key) =
             came_by.map(|death| (death.exchange.clone(), death.routing_key.clone())).unwrap_or_default();
         let moved = MessageRecord {
@@ -117,10 +118,20 @@ impl Message {
         if self.is_parked() { self.has_ended() } else { self.is_dead_letter }
     }
 
+    /// Returns whether a death for `reason` merely takes a dead letter to the next dead-letter queue.
+    pub fn is_passed_on(&self, reason: DeathReason) -> bool {
+        self.is_dead_letter && matches!(reason, DeathReason::Expired | DeathReason::Overflow)
+    }
+
     /// Returns whether only a retry or a move can make the message run again.
     pub fn has_ended(&self) -> bool {
         matches!(self.place, Place::Retained(Some(_)) | Place::Failed { .. })
     }
+}
+
+/// Returns the death with which a job last failed.
+pub fn failure(deaths: &[Death]) -> Option<&Death> {
+    deaths.iter().find(|death| !death.passed_on).or(deaths.last())
 }
 
 /// Describes a message that leaves its queue with the deadline in `record`.
@@ -130,7 +141,10 @@ pub fn moved_from(sequence: u64, message: &Message, record: &MessageRecord) -> M
         sequence,
         attempts: record.moved_from.as_ref().map_or(0, |from| from.attempts) + message.delivery_count,
         was_only_delayed: false,
-        ttl_ms: record.published_ttl_ms,
+        ttl_ms: match &record.moved_from {
+            Some(from) if message.is_dead_letter => from.ttl_ms,
+            _ => record.published_ttl_ms,
+        },
         expires_at_ms: match &record.moved_from {
             Some(from) if !from.was_only_delayed => from.expires_at_ms,
             _ => record.published_expiry_ms,

@@ -36,7 +36,9 @@ pub fn send(
         && queue.awaits_expiry(&row.ticket)
         && !message.is_dead_letter_in(&queue.name);
     let had_additional_keys = message.content.is_amqp() && !message.additional_keys.is_empty();
-    let death = Death { had_additional_keys, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
+    let passed_on = row.passes_on();
+    let death =
+        Death { had_additional_keys, passed_on, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
     let key = fixed_key.clone().unwrap_or_else(|| death.routing_key.clone());
     record_death(&mut message, death, is_amqp);
     if fixed_key.is_some() {

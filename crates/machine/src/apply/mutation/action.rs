@@ -147,11 +147,10 @@ fn move_to(
     row.zero_ttl = false;
     if let Some(death) = row.deaths.first_mut() {
         death.moved = true;
-        // Restore the original exchange and routing key, in case the message is dead-lettered again.
-        if death.queue == step.queues[target].name && !death.exchange.is_empty() {
-            row.exchange.clone_from(&death.exchange);
-            row.routing_key.clone_from(&death.routing_key);
-        }
+    }
+    // Restore the original exchange and routing key, in case the message is dead-lettered again.
+    if let Some(death) = row.failure().filter(|it| it.queue == step.queues[target].name && !it.exchange.is_empty()) {
+        (row.exchange, row.routing_key) = (death.exchange.clone(), death.routing_key.clone());
     }
     row.leave(queue_id, position.sequence, &Ticket { zero_ttl: false, ..*ticket }, false);
     let dedupe_id = std::mem::take(&mut row.dedupe_id);
