@@ -171,7 +171,7 @@ fn fire(step: &mut Step<'_, impl Store>, users: &Users, TimerRow { timer, table,
             step.budget.charge_background(0, 0, deleted * OUTCOME_BYTES);
         }
         TimerKind::Schedule => firing::on_timer(step, users, timer.queue, timer.at_ms)?,
-        TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue),
+        TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue)?,
         TimerKind::Throttle => throttle::on_queue_timer(step, timer.queue),
         TimerKind::Group => throttle::on_group_timer(step, timer)?,
         TimerKind::Failed => failed::trim(step, timer.queue)?,

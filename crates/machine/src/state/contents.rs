@@ -284,15 +284,14 @@ impl<'a> Contents<'a> {
 
     /// Returns the ID of a holding queue that has a message for the queue, and `true`. If there are too many messages
     /// to examine, returns the ID of one that may have such a message, and `false`. The queue must be empty.
-    pub fn find_holder(self, store: &impl StoreRead) -> StoreResult<Option<(u64, bool)>> {
+    pub fn find_holder(self, store: &impl StoreRead, bytes_read: &mut u64) -> StoreResult<Option<(u64, bool)>> {
         let rows = self.scan(store, MessageState::Scheduled, &Filter::default(), &[], HELD_SCAN_MAX + 1)?;
-        let mut bytes_read = 0;
         for (examined, row) in rows.into_iter().enumerate() {
             let holding = row.source;
-            if examined == HELD_SCAN_MAX || bytes_read >= MUTATE_BYTES_MAX {
+            if examined == HELD_SCAN_MAX || *bytes_read >= MUTATE_BYTES_MAX {
                 return Ok(Some((holding, false)));
             }
-            if self.read(store, row, &mut bytes_read)?.is_some() {
+            if self.read(store, row, bytes_read)?.is_some() {
                 return Ok(Some((holding, true)));
             }
         }

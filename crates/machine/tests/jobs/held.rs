@@ -256,6 +256,22 @@ fn a_queue_is_not_empty_while_messages_are_held_for_it() {
 }
 
 #[test]
+fn an_idle_queue_is_kept_for_its_held_messages_unless_it_discards() {
+    for (message, idle_discards, is_kept) in [
+        (later(named("a"), HOUR_MS), false, true),
+        (later(named("a"), HOUR_MS), true, false),
+        (astray(HOUR_MS), false, false),
+    ] {
+        let mut node = delayed(ExchangeKind::Direct, &[]);
+        node.apply(declare("idle", QueueSettings { idle_ttl_ms: 60_000, idle_discards, ..Default::default() }));
+        node.apply(Command::Bind(binding("later", "idle")));
+        node.publish([message]);
+        node.run_until(2 * HOUR_MS);
+        assert_eq!(node.machine.queue("idle").map(|it| it.counts.ready), is_kept.then_some(1));
+    }
+}
+
+#[test]
 fn a_holding_queue_can_be_neither_declared_nor_paused() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     for queue in [HOLDING, "unrelated@delayed"] {

@@ -215,7 +215,8 @@ impl Reference {
 
     /// Deletes a queue whose idle timer has fired, or restarts the timer if the queue is still in use.
     pub fn release_idle(&mut self, id: u64) {
-        let (now_ms, is_needed) = (self.now_ms, self.total(id) > 0 || self.is_target(id));
+        let now_ms = self.now_ms;
+        let is_needed = self.total(id) > 0 || self.is_target(id) || self.first_holder(id).is_some();
         let queue = self.queue_mut(id);
         let moved_ms = if is_needed { now_ms } else { queue.last_moved_ms };
         if !queue.settings.idle_discards && moved_ms + queue.settings.idle_ttl_ms > now_ms {

@@ -10,7 +10,7 @@ use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::routing::Destination;
 use crate::state::{Consumer, Queue};
-use crate::store::Store;
+use crate::store::{Store, StoreResult};
 
 /// The interval at which an idle queue checks whether its dead letters still wait for disk space.
 const SPACE_CHECK_INTERVAL_MS: u64 = 1000;
@@ -30,7 +30,7 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteQueue) -> ApplyRes
         return Err(Refusal::QueueInUse { queue: command.queue, consumers }.into());
     }
     if command.if_empty
-        && let Some((holding, is_certain)) = step.contents(id).find_holder(step.store)?
+        && let Some((holding, is_certain)) = step.contents(id).find_holder(step.store, &mut 0)?
     {
         let holding_queue = step.queues[holding].name.clone();
         return Err(Refusal::QueueAwaitsHeld { queue: command.queue, holding_queue, is_certain }.into());
@@ -41,11 +41,11 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteQueue) -> ApplyRes
 
 /// Deletes a queue whose idle timer has fired, unless it is still in use.
 ///
-/// To prevent message loss, a queue is also considered in use if it contains messages, is the target of a schedule, or
-/// is a dead-letter target. The `idle_discards` setting disables this protection, except for dead letters that wait
-/// for disk space.
-pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
-    let Some(Queue { name, .. }) = step.queues.live(queue_id) else { return };
+/// To prevent message loss, a queue is also considered in use if it contains messages, awaits held ones, is the target
+/// of a schedule, or is a dead-letter target. The `idle_discards` setting disables this protection, except for dead
+/// letters that wait for disk space.
+pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
+    let Some(Queue { name, .. }) = step.queues.live(queue_id) else { return Ok(()) };
     let is_target = step.queues.is_dead_letter_target(name) || step.schedules.targeting(Some(name)).next().is_some();
     let (queue, elapsed_ms) = (step.queues.modify(queue_id), step.clock.elapsed_ms());
     let last_activity_ms = queue.on_idle_timer_fired();
@@ -57,9 +57,12 @@ pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
         None => queue.roster.sessions().next().is_some(),
     };
     if is_in_use {
-        return;
+        return Ok(());
     }
-    let used_ms = if is_target || queue.message_count() > 0 { elapsed_ms } else { last_activity_ms };
+    let is_needed = is_target || queue.message_count() > 0;
+    let is_needed = is_needed || !queue.settings().idle_discards && may_await_held(step, queue_id)?;
+    let queue = step.queues.modify(queue_id);
+    let used_ms = if is_needed { elapsed_ms } else { last_activity_ms };
     let idle_at_ms = used_ms.saturating_add(queue.settings().idle_ttl_ms);
     if !queue.settings().idle_discards && idle_at_ms > elapsed_ms {
         queue.set_idle_timer(step.store, step.timers, idle_at_ms);
@@ -68,6 +71,16 @@ pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
     } else {
         remove(step, queue_id);
     }
+    Ok(())
+}
+
+/// Returns whether a delayed exchange may have a message for an empty queue.
+fn may_await_held(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<bool> {
+    let contents = step.contents(queue_id);
+    let mut bytes_read = 0;
+    let may_await = contents.is_routing() || contents.find_holder(step.store, &mut bytes_read)?.is_some();
+    step.budget.charge_background(0, 0, bytes_read as usize);
+    Ok(may_await)
 }
 
 /// Marks a queue as deleted, and removes its bindings and consumers. Its messages and leases are deleted incrementally
