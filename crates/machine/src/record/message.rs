@@ -9,7 +9,7 @@ use super::encoding::encoded_len;
 use super::failure::MovedFrom;
 use crate::command::{ConflictAction, Content, OnConflict};
 
-/// A row of [`crate::Table::Messages`]: the immutable part of a message.
+/// A row of [`crate::Table::Messages`]: the part of a message that does not depend on its state.
 #[derive(Clone, PartialEq, Message)]
 pub struct MessageRecord {
     /// The body, headers and properties set by the application.

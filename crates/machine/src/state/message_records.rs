@@ -47,6 +47,14 @@ pub fn insert(store: &mut impl Store, queue: u64, sequence: u64, ticket: &Ticket
     store.put(Table::Messages, &RecordKey { queue, due_ms: ticket.key_due_ms, sequence }.encode(), message);
 }
 
+/// Overwrites the record of a failed job that starts again.
+pub fn replace(store: &mut impl Store, queue: u64, sequence: u64, ticket: &Ticket, message: Arc<MessageRecord>) {
+    let record_key = RecordKey { queue, due_ms: ticket.key_due_ms, sequence }.encode();
+    // The table does not allow a row to be overwritten.
+    store.delete(Table::Messages, &record_key);
+    store.put(Table::Messages, &record_key, message);
+}
+
 /// Reads a message's record, or returns `None` if it has been deleted. Does not load a shared body.
 pub fn read(
     store: &impl StoreRead,

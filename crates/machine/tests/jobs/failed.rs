@@ -210,6 +210,20 @@ fn a_retried_or_moved_job_keeps_its_deadline_and_stays_once_that_has_passed() {
 }
 
 #[test]
+fn a_retried_job_gets_the_ttl_that_its_queue_has_now() {
+    for (message_ttl_ms, expires_at_ms) in [(HOUR_MS, HOUR_MS + 500), (10, 510), (0, 0)] {
+        for (mut node, kept_in) in in_each_place(QueueSettings { message_ttl_ms: 100, ..Default::default() }) {
+            publish_and_fail(&mut node, named("a"));
+            node.update("message_ttl_ms", QueueSettings { message_ttl_ms, ..Default::default() });
+            node.bulk(retry_all(kept_in));
+            node.snooze(1, 500);
+            let view = node.machine.message(&node.store, QUEUE, node.runs[1].lease.sequence).unwrap().unwrap();
+            assert_eq!(view.expires_at_ms, expires_at_ms);
+        }
+    }
+}
+
+#[test]
 fn a_job_keeps_its_deadline_through_several_dead_letter_queues() {
     let mut node = with_one_attempt(dead_letters_to("dead"));
     node.apply(declare("dead", QueueSettings { message_ttl_ms: 10, ..dead_letters_to("archive") }));

@@ -64,6 +64,9 @@ impl Reference {
             }
             return self.move_to(sequence, origin);
         }
+        let queue_ttl_ms = self.queue(origin).settings.message_ttl_ms;
+        let record = &mut self.message(sequence).record;
+        record.ttl_ms = earliest([record.published_ttl_ms, queue_ttl_ms]);
         let now = Reschedule::default();
         assert!(self.revive(sequence, now), "a superseded job must not be retried");
         self.reschedule(sequence, now);

@@ -1,9 +1,11 @@
 //! Changes the due time of a stored message.
 
+use std::sync::Arc;
+
 use super::removal::Removal;
 use super::{delay, failed, ready, removal, retention};
 use crate::apply::step::Step;
-use crate::record::{DedupeKind, HistoryEvent, HistoryEventKind, Ticket};
+use crate::record::{DedupeKind, HistoryEvent, HistoryEventKind, Ticket, min_nonzero};
 use crate::state::{Located, MessageState, message_records, messages};
 use crate::store::{Position, Store, StoreResult};
 
@@ -36,8 +38,14 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     step.timers.disarm_expiry(step.store, queue_id, to.sequence, ticket.expires_at_ms)?;
     // A parked message has no expiry time. In any other state, a message without one has no TTL.
     if (ticket.expires_at_ms != 0 || found.state.is_parked())
-        && let Some(message) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
+        && let Some(mut message) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
     {
+        // Like a job that returns from a dead-letter queue, this one gets the TTL that the queue has now.
+        let ttl_ms = min_nonzero(message.published_ttl_ms, step.queues[queue_id].settings().message_ttl_ms);
+        if found.has_failed() && ttl_ms != message.ttl_ms {
+            Arc::make_mut(&mut message).ttl_ms = ttl_ms;
+            message_records::replace(step.store, queue_id, to.sequence, &ticket, Arc::clone(&message));
+        }
         ticket.expires_at_ms = message.expiry_if_ready_at(to.due_at_ms);
     }
     if found.state.is_parked() && ticket.dedupe() == DedupeKind::Unique {
