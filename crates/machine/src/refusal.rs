@@ -30,6 +30,8 @@ pub enum Refusal {
     QueueNameReserved { queue: String },
     #[error("cannot pause `{queue}`: a delayed exchange always routes on time; pause its destination queues instead")]
     HoldingQueuePaused { queue: String },
+    #[error("cannot send messages straight to `{queue}`, which would never route them; use its exchange instead")]
+    HoldingQueueTarget { queue: String },
     #[error("cannot delete queue `{queue}`: it has {consumers} consumer(s) and `if_unused` is set")]
     QueueInUse { queue: String, consumers: u64 },
     #[error("queue setting `{field}` cannot be changed; delete the queue and declare it again")]

@@ -258,6 +258,7 @@ pub(crate) enum RefusalKind {
     TooManyHeldWithId = 12,
     NoRoomToRetry = 13,
     InDelayQueue = 14,
+    HoldingQueueTarget = 20,
 }
 
 /// A row of [`crate::Table::Dedupe`].

@@ -9,6 +9,7 @@ use super::meta::Meta;
 use super::queue::{Occupancy, Queue};
 use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
+use crate::command::HOLDING_QUEUE_SUFFIX;
 use crate::command::{QueueSettings, holding_queue};
 use crate::record::{AppliedPolicies, PushRecord, QueueRecord};
 use crate::refusal::Refusal;
@@ -95,6 +96,16 @@ impl Queues {
     #[inline]
     pub fn resolve(&self, name: &str) -> Result<u64, Refusal> {
         self.by_name.get(name).copied().ok_or_else(|| Refusal::QueueNotFound { queue: name.to_owned() })
+    }
+
+    /// Returns the ID of a queue that a routing key or a binding names. Only its exchange may fill a holding queue.
+    #[inline]
+    pub fn resolve_target(&self, name: &str) -> Result<u64, Refusal> {
+        let id = self.resolve(name)?;
+        if name.ends_with(HOLDING_QUEUE_SUFFIX) {
+            return Err(Refusal::HoldingQueueTarget { queue: name.to_owned() });
+        }
+        Ok(id)
     }
 
     /// Returns the ID of the queue that holds an exchange's delayed messages, or `None` if there is no such queue.

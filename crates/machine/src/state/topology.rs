@@ -101,7 +101,7 @@ impl Topology {
         let source = self.resolve_exchange(&binding.exchange)?;
         let destination = match binding.destination_kind() {
             DestinationKind::Exchange => Destination::Exchange(self.resolve_exchange(&binding.destination)?),
-            DestinationKind::Queue => Destination::Queue(queues.resolve(&binding.destination)?),
+            DestinationKind::Queue => Destination::Queue(queues.resolve_target(&binding.destination)?),
         };
         Ok(Bound { binding, source, destination })
     }

@@ -272,6 +272,25 @@ fn an_idle_queue_is_kept_for_its_held_messages_unless_it_discards() {
 }
 
 #[test]
+fn only_its_exchange_fills_a_holding_queue() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    let refusal = Refusal::HoldingQueueTarget { queue: HOLDING.into() };
+    let message = PublishMessage { routing_key: HOLDING.into(), ..job("a") };
+    let producer = Some(ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() });
+    let publish = Command::Publish(Publish { messages: vec![message.clone()], producer });
+    for command in [publish.clone(), publish, Command::Bind(binding("later", HOLDING))] {
+        assert_eq!(node.refusal(command), refusal);
+    }
+    assert_eq!(node.publish([PublishMessage { independent: true, ..message }]), [PublishResult::Unroutable]);
+
+    node.update("dead_letter", dead_letters_to(HOLDING));
+    node.publish([job("b")]);
+    node.receive(1);
+    node.reject(0);
+    assert_eq!((counts(&node, QUEUE).retained, counts(&node, HOLDING)), (1, Counts::default()));
+}
+
+#[test]
 fn a_holding_queue_can_be_neither_declared_nor_paused() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     for queue in [HOLDING, "unrelated@delayed"] {

@@ -138,7 +138,7 @@ impl Reference {
         let additional_keys = if keeps_keys { record.additional_keys.clone() } else { Vec::new() };
         let all_keys = keys(routing_key, &additional_keys);
         let mut targets: BTreeSet<u64> = match by_default {
-            true => all_keys.iter().filter_map(|key| self.find(key).ok()).collect(),
+            true => all_keys.iter().filter_map(|key| self.find_target(key).ok()).collect(),
             false => self.route(&letter.exchange, &all_keys, &record.content).unwrap_or_default(),
         };
 

@@ -112,8 +112,14 @@ impl Reference {
         if binding.destination_kind == DestinationKind::Exchange as i32 {
             self.find_exchange(&binding.destination).map(|_| ())
         } else {
-            self.find(&binding.destination).map(|_| ())
+            self.find_target(&binding.destination).map(|_| ())
         }
+    }
+
+    /// Returns the ID of the queue that a routing key or a binding names.
+    pub fn find_target(&self, name: &str) -> Result<u64, Refusal> {
+        let id = self.find(name)?;
+        if self.is_holding(id) { Err(Refusal::HoldingQueueTarget { queue: name.into() }) } else { Ok(id) }
     }
 
     pub fn bind(&mut self, binding: &Binding) -> Result<Reply, Refusal> {
@@ -174,7 +180,7 @@ impl Reference {
     /// Returns the IDs of the queues that a message is routed to.
     pub fn route(&self, exchange: &str, keys: &[&str], content: &Content) -> Result<BTreeSet<u64>, Refusal> {
         if exchange.is_empty() {
-            return keys.iter().map(|key| self.find(key)).collect();
+            return keys.iter().map(|key| self.find_target(key)).collect();
         }
         self.find_exchange(exchange)?;
         let (mut queues, mut gone_through) = (BTreeSet::new(), BTreeSet::new());

@@ -38,7 +38,7 @@ pub enum Progress {
 pub fn targets(step: &mut Step<'_, impl Store>, exchange: &str, key: &str, message: &MessageRecord) -> Option<Targets> {
     let keys: Vec<&str> = std::iter::once(key).chain(message.additional_keys.iter().map(String::as_str)).collect();
     if exchange.is_empty() {
-        let queues = keys.into_iter().filter_map(|key| step.queues.names().get(key).copied());
+        let queues = keys.into_iter().filter_map(|key| step.queues.resolve_target(key).ok());
         return Some(queues.collect::<BTreeSet<_>>().into());
     }
     let mut budget = ROUTING_COST_MAX;

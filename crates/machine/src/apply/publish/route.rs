@@ -162,10 +162,9 @@ impl Resolver<'_> {
     }
 
     fn queue_named(&self, message: &PublishMessage, queue: &str) -> Result<Route, Refusal> {
-        match self.state.queues.names().get(queue) {
-            Some(id) => Ok(Route::Named(*id)),
-            None if message.independent => Ok(Route::Found(Targets::default())),
-            None => Err(Refusal::QueueNotFound { queue: queue.to_owned() }),
+        match self.state.queues.resolve_target(queue) {
+            Err(_) if message.independent => Ok(Route::Found(Targets::default())),
+            found => found.map(Route::Named),
         }
     }
 }

@@ -70,6 +70,7 @@ fn refusal_record(refusal: &Refusal) -> RefusalRecord {
         Refusal::TooManyCopies { copies, .. } => (RefusalKind::TooManyCopies, String::new(), "", *copies as u64),
         Refusal::TooManyHeldWithId { queue } => (RefusalKind::TooManyHeldWithId, queue.clone(), "", 0),
         Refusal::InDelayQueue { queue } => (RefusalKind::InDelayQueue, queue.clone(), "", 0),
+        Refusal::HoldingQueueTarget { queue } => (RefusalKind::HoldingQueueTarget, queue.clone(), "", 0),
         Refusal::NoRoomToRetry { queue } => (RefusalKind::NoRoomToRetry, queue.clone(), "", 0),
         Refusal::HandlesTooLarge { bytes, .. } => (RefusalKind::HandlesTooLarge, String::new(), "", *bytes),
         Refusal::TooMuchCopying { bytes, .. } => (RefusalKind::TooMuchCopying, String::new(), "", *bytes as u64),
@@ -133,6 +134,7 @@ fn to_refusal(row: RefusalRecord) -> Refusal {
         }
         RefusalKind::TooManyHeldWithId => Refusal::TooManyHeldWithId { queue: row.name },
         RefusalKind::InDelayQueue => Refusal::InDelayQueue { queue: row.name },
+        RefusalKind::HoldingQueueTarget => Refusal::HoldingQueueTarget { queue: row.name },
         RefusalKind::NoRoomToRetry => Refusal::NoRoomToRetry { queue: row.name },
         RefusalKind::HandlesTooLarge => Refusal::HandlesTooLarge { bytes: row.number, limit: COPIED_BYTES_MAX },
         RefusalKind::TooMuchCopying => {

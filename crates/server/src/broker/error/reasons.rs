@@ -78,6 +78,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::StaleAttach { .. } => new(Reason::ConsumerDisplaced),
         Refusal::InDelayQueue { queue } => new(Reason::InDelayQueue).with("queue", queue),
         Refusal::QueueNameReserved { .. } => new(Reason::InvalidField).with("field", "queue"),
+        Refusal::HoldingQueueTarget { queue } => new(Reason::InvalidField).with("field", "queue").with("queue", queue),
         Refusal::HoldingQueuePaused { .. } => new(Reason::InvalidField).with("field", "settings.paused"),
         Refusal::NoRoomToRetry { queue } => new(Reason::NoRoomToRetry).with("queue", queue),
         Refusal::SettingFixed { field } => new(Reason::SettingImmutable).with("field", field),

@@ -103,6 +103,9 @@ fn attempts_max(max: u32) -> Checked<u32> {
 fn dead_letter(to: v1::DeadLetter, is_amqp: bool) -> Checked<machine::DeadLetter> {
     optional_name("exchange", &to.exchange)?;
     match &to.routing_key {
+        Some(queue) if to.exchange.is_empty() && queue.ends_with(machine::HOLDING_QUEUE_SUFFIX) => {
+            return invalid("routing_key", format!("must not be a holding queue (got `{queue}`); use its exchange"));
+        }
         Some(queue) if to.exchange.is_empty() && !is_amqp => name("routing_key", queue)?,
         Some(key) => text("routing_key", key)?,
         None => {}
@@ -246,6 +249,7 @@ mod tests {
             declared(v1::QueueSettings { dead_letter: Some(to), ..Default::default() })
         };
         assert_eq!(with("", Some("")).unwrap_err(), "`settings.dead_letter.routing_key` must not be empty");
+        assert!(with("", Some("later@delayed")).unwrap_err().contains("must not be a holding queue"));
         assert!(with("graveyard", Some("")).is_ok());
         assert!(with("", None).is_ok());
         assert_eq!(
