@@ -9,11 +9,11 @@ use super::lease_handler::LeaseHandler;
 use crate::effect::Effect;
 use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::Applied;
-use crate::state::mutation_rules::Context;
+use crate::state::mutation_rules::{Context, Reserved};
 use crate::state::{
-    ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex, Leases, Load,
-    Meta, OrderingGroups, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler,
-    Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
+    ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex, Leases, Meta,
+    OrderingGroups, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler, Schedules,
+    State, Timers, Topology, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -116,7 +116,7 @@ impl<'a, S> Step<'a, S> {
     pub fn decision_context<'b>(
         &'b mut self,
         queue_id: u64,
-        reserved: &'b BTreeMap<u64, Load>,
+        reserved: &'b Reserved,
         bytes_read: &'b mut u64,
     ) -> (Contents<'b>, Context<'b, S>) {
         let Step { store, queues, topology, meta, clock, recall_patterns: patterns, .. } = self;

@@ -1,21 +1,19 @@
 //! Dry runs of bulk mutations and moves, which count the affected messages without changing them.
 
-use std::collections::BTreeMap;
-
 use super::core::Machine;
 use crate::command::{MoveMatching, MutateMatching};
 use crate::limits::{MUTATE_STEP_MAX, QUERY_READ_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
-use crate::state::mutation_rules::Context;
-use crate::state::{Contents, FilterScan, Load, RecallPatterns, Visit};
+use crate::state::mutation_rules::{Context, Reserved};
+use crate::state::{Contents, FilterScan, RecallPatterns, Visit};
 use crate::store::{StoreRead, StoreResult};
 
-/// The state that the batches of one dry run share. It has at most one entry for each queue.
+/// The state that the batches of one dry run share. It has an entry for each queue, and for each ID that several failed
+/// jobs share in a queue that resolves conflicts.
 #[derive(Debug, Default)]
 pub struct DryRun {
-    /// By queue ID, the load that the earlier batches would have added.
-    reserved: BTreeMap<u64, Load>,
+    reserved: Reserved,
 }
 
 impl DryRun {
@@ -71,7 +69,7 @@ impl DryRun {
                     Visit::Refused(refusal) => return Ok(Reply::Refused(refusal)),
                     Visit::Change(change) => {
                         scan.count(change.outcome());
-                        change.reserve(&mut self.reserved);
+                        self.reserved.add(&change);
                     }
                 }
                 if scan.counts.examined >= MUTATE_STEP_MAX as u64 || *bytes_read >= QUERY_READ_BYTES_MAX {

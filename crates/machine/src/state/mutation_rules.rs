@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use super::contents::Entry;
 use super::held::Held;
-use super::message_records;
 use super::messages::{self, Located, MessageState};
-use super::queue::Load;
+use super::queue::{Load, Queue};
 use super::queues::Queues;
 use super::recall_patterns::RecallPatterns;
 use super::topology::Topology;
-use super::versions::{Arrival, Replacements};
-use crate::command::{Mutation, Reschedule};
+use super::versions::{Arrival, LOOKUP_BYTES, Replacements};
+use super::{id_index, message_records};
+use crate::command::{Mutation, Overflow, Reschedule};
+use crate::limits::CONFLICTS_MAX;
 use crate::record::{DeathReason, MessageRecord, MutationOutcome};
 use crate::store::{StoreRead, StoreResult, Table, corrupt};
 
@@ -43,10 +44,48 @@ pub(crate) struct Context<'a, S> {
     pub topology: &'a Topology,
     pub patterns: &'a mut RecallPatterns,
     pub now_ms: u64,
-    /// By queue ID, the load of the changes that have been decided, but not applied.
-    pub reserved: &'a BTreeMap<u64, Load>,
+    pub reserved: &'a Reserved,
     /// The total size of the messages read.
     pub bytes_read: &'a mut u64,
+}
+
+/// The effects of the changes that have been decided, but not applied.
+#[derive(Debug, Default)]
+pub(crate) struct Reserved {
+    /// The added load, by queue ID.
+    loads: BTreeMap<u64, Load>,
+    /// The newest version that arrives, by queue ID and hash of the message ID.
+    versions: BTreeMap<(u64, u64), u64>,
+}
+
+impl Reserved {
+    pub fn add(&mut self, change: &Change) {
+        let Some(Admission { queue_id, load, contested_version }) = change.admission else { return };
+        if let Some(load) = load {
+            self.loads.entry(queue_id).or_default().add(load);
+        }
+        if let Some(version) = contested_version {
+            let newest = self.versions.entry((queue_id, change.found.ticket.message_id)).or_default();
+            *newest = version.max(*newest);
+        }
+    }
+
+    /// Returns whether a message's own conflict action would discard it in favor of one that arrives before it.
+    fn keeps_out(&self, arrival: &Arrival<'_>, hash: u64) -> bool {
+        let Arrival { queue, row, version, .. } = *arrival;
+        let earlier = self.versions.get(&(queue.id, hash)).filter(|_| row.on_conflict_in(queue.id).is_some());
+        earlier.is_some_and(|earlier| *earlier > version || !row.replaces_in(queue.id))
+    }
+}
+
+/// The effect of a retry or move on the queue in which the message is to run.
+#[derive(Debug, Clone, Copy)]
+struct Admission {
+    queue_id: u64,
+    /// The load that starts to count toward the queue's limits, unless it already does.
+    load: Option<Load>,
+    /// The message's version, if other failed jobs with its ID may follow it.
+    contested_version: Option<u64>,
 }
 
 /// A change that may be applied.
@@ -58,6 +97,7 @@ pub(crate) struct Change {
     pub action: Action,
     /// For each destination of a held message, its replacements there. It is empty if there are none at all.
     pub replacements: Vec<Option<Replacements>>,
+    admission: Option<Admission>,
 }
 
 /// The effect of a [`Change`].
@@ -107,24 +147,6 @@ impl Change {
             Action::Recall if ticket.was_received() && self.found.can_retry() => MutationOutcome::Failed,
             Action::Recall if ticket.was_received() => MutationOutcome::RetryCancelled,
             _ => MutationOutcome::Done,
-        }
-    }
-
-    /// Returns the ID of the queue toward whose limits the message starts to count, and the load that it adds.
-    pub fn added_load(&self) -> Option<(u64, Load)> {
-        match &self.action {
-            Action::Move(target, row) => Some((*target, Load::single(self.found.ticket.bytes, row.extra_bytes()))),
-            Action::Revive if self.found.state == MessageState::Failed => {
-                Some((self.queue_id, Load::from(&self.found.ticket)))
-            }
-            _ => None,
-        }
-    }
-
-    /// Adds the change to a [`Context::reserved`] map.
-    pub fn reserve(&self, reserved: &mut BTreeMap<u64, Load>) {
-        if let Some((queue_id, load)) = self.added_load() {
-            reserved.entry(queue_id).or_default().add(load);
         }
     }
 }
@@ -178,7 +200,7 @@ impl Request<'_> {
             }
             Operation::Move(target) => return decide_arrival(context, queue_id, found, Some(target)),
         };
-        Ok(Ok(Change { queue_id, found: found.clone(), action, replacements }))
+        Ok(Ok(Change { queue_id, found: found.clone(), action, replacements, admission: None }))
     }
 
     /// Returns [`Change::replacements`]. In the holding queue, they matter only to a recall.
@@ -220,7 +242,7 @@ fn decide_arrival(
     found: &Located,
     to: Option<u64>,
 ) -> StoreResult<Decision> {
-    let Context { store, queues, now_ms, .. } = *context;
+    let Context { store, queues, now_ms, reserved, .. } = *context;
     let sequence = found.position.sequence;
     *context.bytes_read = context.bytes_read.saturating_add(found.ticket.read_bytes());
     let missing = || corrupt(Table::Messages, format!("indexed message {sequence} of queue {queue_id} is missing"));
@@ -243,26 +265,83 @@ fn decide_arrival(
             row.restore_deadline();
         }
     }
-    if found.ticket.is_expired(now_ms) || (1..=now_ms).contains(&row.published_expiry_ms) {
+    if is_late(found, &row, target != queue_id, now_ms) {
         return Ok(Err(Skip::Expired));
     }
     let arrival = Arrival { queue: &queues[target], row: &row, version: row.version, now_ms };
     if arrival.superseded_by(store, context.patterns, context.bytes_read)?.is_some()
         || arrival.is_kept_out(store, context.bytes_read)?
+        || reserved.keeps_out(&arrival, found.ticket.message_id)
     {
         return Ok(Err(Skip::Superseded));
     }
+    let may_conflict = found.can_retry() && found.ticket.message_id != 0 && queues[target].newest_version() != 0;
+    let namesakes =
+        if may_conflict { failed_namesakes(context, &queues[queue_id], found, row.version)? } else { Vec::new() };
+    // The retry of a newer replacement would delete this job, possibly within the same request.
+    if namesakes.iter().any(|(other, newer)| {
+        newer.replaces_in(target)
+            && (target == queue_id || newer.conflict_queue == target)
+            && !is_late(other, newer, target != queue_id, now_ms)
+            && arrival.yields_to(other.position.sequence, newer, context.patterns)
+    }) {
+        return Ok(Err(Skip::Superseded));
+    }
+    let contested_version = (!namesakes.is_empty()).then_some(row.version);
     // A retry does not inherit a delay from the dead-letter queue. But a job that overflowed may not be due yet.
     let has_overflowed = row.failure().is_some_and(|death| death.reason() == DeathReason::Overflow);
     row.due_at_ms = if to.is_none() && !has_overflowed { now_ms } else { found.position.due_at_ms };
-    let action = if to.is_none() && target == queue_id { Action::Revive } else { Action::Move(target, Box::new(row)) };
-    let change = Change { queue_id, found: found.clone(), action, replacements: Vec::new() };
-    if let Some((target, mut load)) = change.added_load() {
-        load.add(context.reserved.get(&target).copied().unwrap_or_default());
+    let (action, load) = if to.is_none() && target == queue_id {
+        // Retained dead letters already count toward the limits of a queue that does not evict.
+        let is_counted =
+            found.state == MessageState::Retained && queues[target].settings().overflow() == Overflow::Reject;
+        (Action::Revive, (!is_counted).then(|| Load::from(&found.ticket)))
+    } else {
+        let load = Load::single(found.ticket.bytes, row.extra_bytes());
+        (Action::Move(target, Box::new(row)), Some(load))
+    };
+    if let Some(mut load) = load {
+        load.add(reserved.loads.get(&target).copied().unwrap_or_default());
         // Making room could evict messages that the same request has just stored.
         if !queues[target].fits(load, Load::default()) {
             return Ok(Err(Skip::QueueFull(target)));
         }
     }
-    Ok(Ok(change))
+    let admission = Some(Admission { queue_id: target, load, contested_version });
+    Ok(Ok(Change { queue_id, found: found.clone(), action, replacements: Vec::new(), admission }))
+}
+
+/// Returns the other failed jobs of a queue that have the ID of `found` and a sequence number above `after`.
+fn failed_namesakes(
+    context: &mut Context<'_, impl StoreRead>,
+    queue: &Queue,
+    found: &Located,
+    after: u64,
+) -> StoreResult<Vec<(Located, Arc<MessageRecord>)>> {
+    let hash = found.ticket.message_id;
+    let indexes = [
+        (queue.has_dead_letters(), hash),
+        (queue.counts().retained > 0, id_index::retained_hash(hash)),
+        (queue.counts().failed > 0, id_index::failed_hash(hash)),
+    ];
+    let mut namesakes = Vec::new();
+    for (_, hash) in indexes.into_iter().filter(|(is_used, _)| *is_used) {
+        for sequence in id_index::scan(context.store, queue, hash, after, CONFLICTS_MAX)? {
+            if sequence != found.position.sequence
+                && let Some(other) = messages::locate(context.store, queue, sequence)?.filter(Located::can_retry)
+                && let Some(row) = message_records::read(context.store, queue.id, sequence, &other.ticket)?
+            {
+                *context.bytes_read = context.bytes_read.saturating_add(LOOKUP_BYTES.max(other.ticket.read_bytes()));
+                namesakes.push((other, row));
+            }
+        }
+    }
+    Ok(namesakes)
+}
+
+/// Returns whether the deadline of a job has passed. A dead letter has that of its failure again if it leaves its queue.
+fn is_late(found: &Located, row: &MessageRecord, leaves: bool, now_ms: u64) -> bool {
+    let failure = row.moved_from.as_ref().filter(|_| leaves && found.ticket.is_dead_letter);
+    let deadline_ms = failure.map_or(row.published_expiry_ms, |from| from.expires_at_ms);
+    found.ticket.is_expired(now_ms) || (1..=now_ms).contains(&deadline_ms)
 }

@@ -16,7 +16,7 @@ use crate::record::{MessageRecord, VersionsRecord};
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, WriteExt, key};
 
 /// The minimum charge for reading one message, in bytes.
-const LOOKUP_BYTES: u64 = 4096;
+pub(super) const LOOKUP_BYTES: u64 = 4096;
 
 /// Adds a reason to track the ID with this hash. Does nothing for 0, which stands for no ID.
 pub fn track(store: &mut impl Store, meta: &mut Meta, hash: u64) -> StoreResult<()> {

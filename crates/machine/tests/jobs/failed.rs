@@ -276,6 +276,48 @@ fn a_retried_message_is_unique_again() {
 }
 
 #[test]
+fn a_retry_leaves_a_job_that_a_newer_failed_one_would_replace() {
+    let late = PublishMessage { expires_at_ms: 10, ..replacing("v2", 0) };
+    for (newer, expected) in [(PublishMessage { ttl_ms: 10, ..replacing("v2", 0) }, "v2"), (late, "key")] {
+        for (target, kept_in) in [("dead", "dead"), ("missing", QUEUE)] {
+            let mut node = Node::new(dead_letters_to(target));
+            node.apply(declare("dead", QueueSettings::default()));
+            node.publish([named("key")]);
+            node.receive(1);
+            node.reject(0);
+            node.publish([newer.clone()]);
+            node.run_until(100);
+            assert_eq!((node.bulk(retry_all(kept_in)).mutated, node.rows(Table::Messages)), (1, 2));
+            node.receive(2);
+            assert_eq!(node.bodies(), ["key", expected]);
+        }
+    }
+}
+
+#[test]
+fn a_dry_run_predicts_the_conflicts_among_retried_jobs() {
+    let keep = keyed(ConflictAction::Keep, "keep", 0);
+    let versions = [named("key"), keep, replacing("replace", 0)];
+    for pair in versions.iter().flat_map(|first| versions.iter().map(move |second| [first, second])) {
+        for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
+            pair.into_iter().for_each(|version| publish_and_fail(&mut node, version.clone()));
+            node.update("paused", QueueSettings { paused: true, ..Default::default() });
+            node.bulk(retry_all(kept_in));
+            assert_eq!(node.rows(Table::Messages), 2, "{pair:?}");
+        }
+    }
+}
+
+#[test]
+fn retried_dead_letters_do_not_overfill_a_queue_that_evicts() {
+    let overflow = Overflow::DropHead.into();
+    let mut node = with_one_attempt(QueueSettings { messages_max: 2, overflow, ..dead_letters_to("missing") });
+    ["a", "b", "c", "d"].into_iter().for_each(|id| publish_and_fail(&mut node, named(id)));
+    let counts = node.bulk(retry_all(QUEUE));
+    assert_eq!((counts.mutated, counts.skipped.queue_full), (2, 2));
+}
+
+#[test]
 fn a_superseded_job_is_neither_retried_nor_deleted() {
     for (mut node, kept_in) in in_each_place(QueueSettings::default()) {
         publish_and_fail(&mut node, replacing("old", 0));

@@ -2,13 +2,13 @@
 //! counted.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use dwell_machine::{
     BulkCounts, Filter, MoveMatching, MutateMatching, MutationOutcome, Refusal, Reply, Reschedule, ScanStart,
 };
 
 use crate::model::conflicts::Replacements;
+use crate::model::moves::Reserved;
 use crate::model::mutations::{Operation, Request, Skip};
 use crate::model::queues::lane_position;
 use crate::model::reference::{Exposure, Message, Place, Reference};
@@ -42,7 +42,7 @@ impl Reference {
             if !self.messages.contains_key(&sequence) {
                 continue;
             }
-            if let Err(skip) = self.check(request, sequence, &mut BTreeMap::new()) {
+            if let Err(skip) = self.check(request, sequence, &mut Reserved::default()) {
                 count_skip(&mut counts, skip);
                 continue;
             }

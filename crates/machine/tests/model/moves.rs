@@ -2,12 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use dwell_machine::{Death, DeathReason, HistoryEventKind, MessageRecord, MovedFrom, Reschedule};
+use dwell_machine::{Death, DeathReason, HistoryEventKind, MessageRecord, MovedFrom, Overflow, Reschedule};
 
 use crate::model::conflicts::action_in;
 use crate::model::mutations::Skip;
 use crate::model::publish::{Room, earliest, expiry};
-use crate::model::reference::{Message, Place, Reference};
+use crate::model::reference::{Message, Place, Reference, replaces_in};
+
+/// The effects of the earlier messages of a request.
+#[derive(Default)]
+pub struct Reserved {
+    rooms: BTreeMap<u64, Room>,
+    /// The newest version that arrives, by queue and message ID.
+    versions: BTreeMap<(u64, String), u64>,
+}
 
 impl Reference {
     /// Returns the queue in which a failed job has failed.
@@ -21,23 +29,53 @@ impl Reference {
         self.find(name).map_err(|_| Skip::QueueMissing(name.clone()))
     }
 
-    /// Checks that a message could run in `target`, and adds the room that it needs there to `reserved`.
-    pub fn check_arrival(&self, sequence: u64, target: u64, reserved: &mut BTreeMap<u64, Room>) -> Result<(), Skip> {
+    /// Checks that a message could run in `target`, and adds it to `reserved`.
+    pub fn check_arrival(&self, sequence: u64, target: u64, reserved: &mut Reserved) -> Result<(), Skip> {
         let message = &self.messages[&sequence];
         let record = self.departing(sequence, target);
-        if self.is_expired(sequence) || (1..=self.now_ms).contains(&record.published_expiry_ms) {
+        if self.is_late(sequence, &record) {
             return Err(Skip::Expired);
         }
-        if self.is_superseded(target, &record) || self.is_kept_out(target, &record) {
+        let id = (target, record.content.message_id.clone());
+        let yields_to = |earlier: &u64| *earlier > record.version || !replaces_in(&record, target);
+        if self.is_superseded(target, &record)
+            || self.is_kept_out(target, &record)
+            || action_in(&record, target).is_some() && reserved.versions.get(&id).is_some_and(yields_to)
+            || message.is_failed_job() && self.has_failed_replacement(message.queue, &record, target)
+        {
             return Err(Skip::Superseded);
         }
-        // A retained message already counts toward the limits of its own queue.
-        if target == message.queue && message.is_retained() {
-            return Ok(());
+        // A retained message already counts toward the limits of its own queue, unless that evicts.
+        let rejects = self.queue(target).settings.overflow() == Overflow::Reject;
+        if !(target == message.queue && message.is_retained() && rejects) {
+            let room = reserved.rooms.entry(target).or_default();
+            *room += self.room_for_record(&record);
+            if !self.fits(target, *room) {
+                return Err(Skip::QueueFull(self.queue(target).name.clone()));
+            }
         }
-        let room = reserved.entry(target).or_default();
-        *room += self.room_for_record(&record);
-        if self.fits(target, *room) { Ok(()) } else { Err(Skip::QueueFull(self.queue(target).name.clone())) }
+        let newest = reserved.versions.entry(id).or_default();
+        *newest = record.version.max(*newest);
+        Ok(())
+    }
+
+    /// Returns whether `queue` keeps a newer failed job that could still replace `record` in `target`.
+    fn has_failed_replacement(&self, queue: u64, record: &MessageRecord, target: u64) -> bool {
+        let has_died_there = record.deaths.iter().any(|death| death.queue == self.queue(target).name);
+        let is_versioned = record.deaths.is_empty() || has_died_there || action_in(record, target).is_some();
+        let mut failed = self.messages.iter().filter(|(_, it)| it.queue == queue && it.is_failed_job());
+        is_versioned
+            && failed.any(|(sequence, _)| {
+                let other = self.departing(*sequence, target);
+                other.content.message_id == record.content.message_id
+                    && other.version > record.version
+                    && replaces_in(&other, target)
+                    && !self.is_late(*sequence, &other)
+            })
+    }
+
+    fn is_late(&self, sequence: u64, departing: &MessageRecord) -> bool {
+        self.is_expired(sequence) || (1..=self.now_ms).contains(&departing.published_expiry_ms)
     }
 
     /// Returns a message's record as it leaves for `target`. A dead letter has the deadline again with which it failed.

@@ -8,7 +8,8 @@ use dwell_machine::{
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, MUTATE_HANDLES_MAX},
 };
 
-use crate::model::publish::{Room, expiry};
+use crate::model::moves::Reserved;
+use crate::model::publish::expiry;
 use crate::model::reference::{Exposure, Message, Place, Reference};
 
 /// The change that a request asks for.
@@ -110,7 +111,7 @@ impl Reference {
         sequences.truncate(MUTATE_HANDLES_MAX);
         if request.operation == Operation::Recall && self.has_lost_ending(queue, &mutate.message_id) {
             for &sequence in &sequences {
-                if self.check(request, sequence, &mut BTreeMap::new()).is_ok() {
+                if self.check(request, sequence, &mut Reserved::default()).is_ok() {
                     self.message(sequence).inherit(Exposure::MayBeRunning);
                 }
             }
@@ -172,7 +173,7 @@ impl Reference {
 
     /// Applies a request to each of the given messages. Refuses a retry for whose jobs there is no place.
     fn change_each(&mut self, request: Request, sequences: &[u64]) -> Result<Results, Refusal> {
-        let mut reserved = BTreeMap::new();
+        let mut reserved = Reserved::default();
         let mut seen = BTreeSet::new();
         for &sequence in sequences.iter().filter(|it| seen.insert(**it) && self.is_shown(request.queue, **it)) {
             match self.check(request, sequence, &mut reserved) {
@@ -189,7 +190,7 @@ impl Reference {
             } else if !self.is_shown(request.queue, sequence) {
                 self.ending(request.queue, sequence).unwrap_or(MutationOutcome::Gone)
             } else {
-                match self.check(request, sequence, &mut BTreeMap::new()) {
+                match self.check(request, sequence, &mut Reserved::default()) {
                     Ok(()) => self.change(request, sequence),
                     Err(Skip::Held(holding_queue)) => {
                         held.entry(holding_queue).or_default().push(sequence);
@@ -209,8 +210,8 @@ impl Reference {
         Ok((outcomes, held.collect()))
     }
 
-    /// Checks that a request may change a message. `reserved` has the room that earlier messages need, by queue.
-    pub fn check(&self, request: Request, sequence: u64, reserved: &mut BTreeMap<u64, Room>) -> Result<(), Skip> {
+    /// Checks that a request may change a message.
+    pub fn check(&self, request: Request, sequence: u64, reserved: &mut Reserved) -> Result<(), Skip> {
         let message = &self.messages[&sequence];
         let reaches_held = matches!(request.operation, Operation::Recall | Operation::Reschedule(_))
             && request.may_recall_held

@@ -1,14 +1,12 @@
 //! Recalls, reschedules, expires, retries or moves all messages that match a filter. Each command processes one batch of
 //! messages.
 
-use std::collections::BTreeMap;
-
 use super::action::{self, Rank};
 use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
 use crate::command::{MoveMatching, MutateMatching};
 use crate::limits::{BACKGROUND_COST_MAX, MUTATE_BYTES_MAX, MUTATE_STEP_MAX};
-use crate::state::mutation_rules::Action;
+use crate::state::mutation_rules::{Action, Reserved};
 use crate::state::{FilterScan, Visit};
 use crate::store::Store;
 
@@ -27,7 +25,7 @@ fn run(step: &mut Step<'_, impl Store>, mut scan: FilterScan<'_>) -> ApplyResult
     let rank = if scan.is_ordered() { Rank::Last } else { Rank::Keep };
     let cost_before = step.budget.background;
     let mut bytes_read = 0;
-    let reserved = BTreeMap::new();
+    let reserved = Reserved::default();
     scan.begin(step.contents(queue_id));
     'batch: while scan.counts.examined < MUTATE_STEP_MAX as u64 {
         let Some(page) = scan.next_page(step.store, step.contents(queue_id))? else {

@@ -13,7 +13,7 @@ use crate::limits::{
 use crate::record::{EndingKind, EndingRecord, HeldMessages, MutationOutcome, QueueKind};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
-use crate::state::mutation_rules::{Operation, Request, Skip};
+use crate::state::mutation_rules::{Operation, Request, Reserved, Skip};
 use crate::state::{IdPage, id_index, message_records, messages};
 use crate::store::{Store, StoreResult, key};
 
@@ -148,7 +148,7 @@ fn find_failed_jobs(step: &Step<'_, impl Store>, queue_id: u64, hash: u64, after
 
 /// Returns the held messages of a page for which their replacements on that page answer completely.
 fn find_represented(step: &mut Step<'_, impl Store>, request: &Request<'_>, page: &IdPage) -> StoreResult<Vec<u64>> {
-    let reserved = BTreeMap::new();
+    let reserved = Reserved::default();
     let mut bytes_read = 0;
     let mut represented = Vec::new();
     let (_, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
@@ -197,7 +197,7 @@ fn check(
     sequences: &[u64],
     bytes_max: u64,
 ) -> ApplyResult<()> {
-    let mut reserved = BTreeMap::new();
+    let mut reserved = Reserved::default();
     let mut bytes_read = 0;
     for (index, &sequence) in sequences.iter().enumerate() {
         if bytes_read > bytes_max {
@@ -207,7 +207,7 @@ fn check(
         let Some(entry) = contents.get(context.store, holdings, sequence, context.bytes_read)? else { continue };
         let name = |queue_id: u64| contents.queues[queue_id].name.clone();
         match request.decide(&mut context, &entry)? {
-            Ok(change) if !sequences[..index].contains(&sequence) => change.reserve(&mut reserved),
+            Ok(change) if !sequences[..index].contains(&sequence) => reserved.add(&change),
             Err(Skip::QueueFull(id)) if !sequences[..index].contains(&sequence) => {
                 return Err(Refusal::NoRoomToRetry { queue: name(id) }.into());
             }
@@ -230,7 +230,7 @@ fn mutate(
     may_be_running: bool,
 ) -> StoreResult<Results> {
     let mut results = Results::default();
-    let reserved = BTreeMap::new();
+    let reserved = Reserved::default();
     for &sequence in sequences {
         let mut bytes_read = 0;
         let (contents, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
