@@ -89,7 +89,7 @@ pub struct MessageRecord {
     #[prost(string, optional, tag = "30")]
     pub recall_pattern: Option<String>,
     /// The sequence number minus the message's *rank*, which orders messages with the same ready time. It is 0 unless
-    /// the message has taken the rank of a message that it replaced in its group.
+    /// a member of a group has kept its rank from a delayed exchange, or taken that of a message that it replaced.
     #[prost(uint64, tag = "31")]
     pub rank_offset: u64,
     /// Whether the message has an ID and may yet arrive in a queue that has finished a newer version: it is held by a

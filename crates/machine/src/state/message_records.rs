@@ -81,7 +81,7 @@ pub(super) fn read_at(
 }
 
 /// Reads a message's row in [`Table::Places`], if it has one.
-pub(super) fn place(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreResult<Option<PlaceRecord>> {
+pub fn place(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreResult<Option<PlaceRecord>> {
     store.get_record(Table::Places, &key::message(queue, sequence))
 }
 

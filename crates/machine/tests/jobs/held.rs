@@ -291,6 +291,37 @@ fn only_its_exchange_fills_a_holding_queue() {
 }
 
 #[test]
+fn a_bulk_reschedule_keeps_the_order_of_held_and_direct_members_of_a_group() {
+    let ids = ["a1", "a2", "a3", "a4"];
+    for pattern in 0..81_u64 {
+        for (delay_ms, lateness_ms, has_worker) in
+            [(0, 0, true), (HOUR_MS, 0, true), (HOUR_MS, 7, true), (HOUR_MS, 7, false)]
+        {
+            let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+            let second = DeclareExchange { exchange: "second".into(), routes_when_due: true, ..Default::default() };
+            node.apply(Command::DeclareExchange(second));
+            node.apply(Command::Bind(binding("second", QUEUE)));
+            node.lateness_ms = lateness_ms;
+            for index in (0..4).rev() {
+                let exchange = ["", "later", "second"][(pattern / 3_u64.pow(index) % 3) as usize].into();
+                let delay_ms = 1000 * u64::from(index + 1);
+                node.publish([PublishMessage { exchange, delay_ms, ..member(ids[index as usize]) }]);
+            }
+            if has_worker {
+                node.start_worker(9);
+            }
+            node.apply(Command::MutateMatching(all_of(QUEUE, postpone(delay_ms))));
+            node.run_until(2 * HOUR_MS);
+            if !has_worker {
+                node.reopen();
+                node.start_worker(9);
+            }
+            assert_eq!(node.bodies(), ids, "pattern {pattern}, delay {delay_ms}, lateness {lateness_ms}");
+        }
+    }
+}
+
+#[test]
 fn a_holding_queue_can_be_neither_declared_nor_paused() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
     for queue in [HOLDING, "unrelated@delayed"] {

@@ -202,7 +202,7 @@ impl Reference {
     }
 
     /// Removes the newer messages that would have kept `copy`, had it not been held when they were published.
-    fn give_way_to(&mut self, queue: u64, copy: &mut MessageRecord) {
+    fn give_way_to(&mut self, queue: u64, copy: &mut MessageRecord, place: &mut Option<(u64, u64)>) {
         for sequence in self.conflicts(queue, &copy.content, &copy.routing_key).waiting {
             let newer = &self.messages[&sequence];
             let passes_time_on = newer.record.conflict_action == Some(ConflictAction::ReplaceDueTime.into());
@@ -215,6 +215,7 @@ impl Reference {
             {
                 self.remove_replaced(sequence);
                 if passes_time_on {
+                    *place = None;
                     copy.due_at_ms = due_at_ms;
                     copy.expires_at_ms = expiry(due_at_ms, copy.ttl_ms, copy.published_expiry_ms);
                 }
@@ -222,18 +223,29 @@ impl Reference {
         }
     }
 
-    /// Stores a dead letter or a message from a delayed exchange.
-    pub fn arrive(&mut self, queue: u64, mut copy: MessageRecord, first_death: Option<Death>, exposure: Exposure) {
+    /// Stores a dead letter or a message from a delayed exchange. `place` has a due time and a rank to keep.
+    pub fn arrive(
+        &mut self,
+        queue: u64,
+        mut copy: MessageRecord,
+        first_death: Option<Death>,
+        exposure: Exposure,
+        mut place: Option<(u64, u64)>,
+    ) {
         if self.is_superseded(queue, &copy) {
             self.totals(queue).deduplicated += 1;
             return self.record_in(queue, copy.version, &copy.content.message_id, HistoryEventKind::Replaced.into());
         }
         let on_conflict = action_in(&copy, queue);
         if on_conflict.is_none() && copy.deaths.is_empty() {
-            self.give_way_to(queue, &mut copy);
+            self.give_way_to(queue, &mut copy, &mut place);
         }
         if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
             self.evict_for(queue, self.room_for_record(&copy), copy.priority);
+            if let Some((due_at_ms, rank)) = place {
+                copy.due_at_ms = due_at_ms;
+                copy.rank_offset = self.last_sequence + 1 - rank;
+            }
         }
         self.inherited_exposure = exposure;
         self.admit_or_replace(queue, copy, on_conflict, first_death);

@@ -106,7 +106,8 @@ impl Reference {
                 version: self.lineage(sequence, message).version,
                 ..record.clone()
             };
-            self.arrive(queue, copy, None, message.exposure);
+            let place = (!record.group.is_empty() && !dead.was_retained).then_some((message.due_at_ms, message.rank));
+            self.arrive(queue, copy, None, message.exposure, place);
         }
     }
 
@@ -190,7 +191,7 @@ impl Reference {
                 moved_from: Some(Box::new(from)),
                 ..self.lineage(dead.sequence, &dead.message)
             };
-            self.arrive(queue, copy, Some(first.clone()), dead.message.exposure);
+            self.arrive(queue, copy, Some(first.clone()), dead.message.exposure, None);
         }
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == dead.message.queue) {
             queue.totals.dead_lettered += u64::from(stored > 0);

@@ -41,7 +41,8 @@ impl Return {
 /// A timer. Timers with the same due time are processed in the order in which the variants are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    Release { queue: u64, rank: u64, sequence: u64 },
+    // `turn` is the queue, or 0 for any holding queue.
+    Release { turn: u64, rank: u64, queue: u64, sequence: u64 },
     Expiry { queue: u64, sequence: u64 },
     Dedupe,
     Producer,
@@ -282,7 +283,8 @@ impl Reference {
         for (&sequence, message) in &self.messages {
             let (queue, expires_at_ms) = (message.queue, message.expires_at_ms);
             if message.place == Place::Scheduled {
-                timers.push((message.due_at_ms, Timer::Release { queue, rank: message.rank, sequence }));
+                let turn = if message.routes_due { 0 } else { queue };
+                timers.push((message.due_at_ms, Timer::Release { turn, queue, rank: message.rank, sequence }));
             }
             if matches!(message.place, Place::Scheduled | Place::Ready) && expires_at_ms != 0 {
                 timers.push((expires_at_ms, Timer::Expiry { queue, sequence }));

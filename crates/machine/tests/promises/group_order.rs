@@ -1,5 +1,6 @@
 //! Within a priority, a group keeps its order: by due time, and then by arrival. A new body and a retry keep their
-//! place, and the members that one bulk operation reschedules keep their order.
+//! place, and the members that one bulk operation reschedules keep their order. A routed message counts from its arrival
+//! in the exchange, which a trace does not always show, so it is compared with others only by its due time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,8 @@ pub fn check(trace: &Trace) -> Checked {
     let mut unfinished = BTreeSet::new();
     // A group no longer has to wait for these messages, so they may take any place among those with their due time.
     let mut rescheduled_retries = BTreeSet::new();
+    // The messages that have their rank from a delayed exchange.
+    let mut routed = BTreeSet::new();
     let is_replaced = |event: &HistoryEvent| event.kind() == HistoryEventKind::Replaced;
     for (before, step) in trace.transitions() {
         eligibility.observe_endings(before, step);
@@ -25,6 +28,9 @@ pub fn check(trace: &Trace) -> Checked {
                     && trace.events_at(it.sequence, step.now_ms).any(is_replaced)
             });
             arrivals.insert(new.sequence, old.map_or((new.sequence, 0, 0), |old| arrivals[&old.sequence]));
+            if old.map_or(trace.jobs[new.job].via_exchange, |old| routed.contains(&old.sequence)) {
+                routed.insert(new.sequence);
+            }
             if old.is_some_and(|old| unfinished.contains(&old.sequence)) {
                 unfinished.insert(new.sequence);
             }
@@ -64,6 +70,8 @@ pub fn check(trace: &Trace) -> Checked {
                 let is_exempt = was_blocked
                     || came_later
                     || rescheduled_retries.contains(&other.sequence) && other.due_ms == start.due_ms
+                    || (routed.contains(&start.sequence) || routed.contains(&other.sequence))
+                        && other.due_ms == start.due_ms
                     || other.priority != start.priority
                     || eligibility.retries.contains(&start.sequence);
                 ensure!(step, is_exempt || place(start) < place(other), "{start:?} overtook {other:?}");

@@ -86,7 +86,7 @@ pub fn send(
         let disposition = if targets.queues.is_empty() { Disposition::Lost } else { Disposition::DeadLettered };
         removal::record_departure(step, departure, disposition);
     }
-    fan_out::store_batch(step, draft, &targets, row.reached)
+    fan_out::store_batch(step, draft, &targets, row.reached, None)
 }
 
 /// Returns whether a queue may send a dead letter to `targets` through the default exchange.

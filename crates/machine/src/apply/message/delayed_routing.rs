@@ -13,8 +13,8 @@ use crate::command::Due;
 use crate::effect::Effect;
 use crate::limits::CASCADE_COPIES_MAX;
 use crate::record::{Disposition, MessageRecord};
-use crate::state::held;
-use crate::store::{Store, StoreResult};
+use crate::state::{held, message_records};
+use crate::store::{Position, Store, StoreRead, StoreResult};
 
 /// Routes a delayed message that has become due, copying it to the next batch of target queues.
 pub fn send(
@@ -37,6 +37,7 @@ pub fn send(
     let is_awaited = !targets.queues.is_empty();
     let MessageRecord { at_least_once, cascade_copies, .. } = message;
     let runs = HeldRun::find(step, *queue_id, departure.sequence, &row.ticket, &message);
+    let place = place_in_group(step.store, departure, &message)?;
     let mut draft = Draft::moved(message, &row.ticket, Due::After(0));
     draft.row.is_tracked = !draft.row.deaths.is_empty();
     draft.row.preserve_version(departure.sequence);
@@ -49,10 +50,25 @@ pub fn send(
         let disposition = if is_awaited && targets.queues.is_empty() { Disposition::Lost } else { Disposition::None };
         removal::record_departure(step, departure, disposition);
     }
-    let progress = fan_out::store_batch(step, draft, &targets, row.reached)?;
+    let progress = fan_out::store_batch(step, draft, &targets, row.reached, place)?;
     for run in runs {
         let last = if let Progress::Reached(last) = progress { last } else { u64::MAX };
         run.track_routed(step, targets.queues.range(row.reached + 1..=last).copied())?;
     }
     Ok(progress)
+}
+
+/// Returns the due time and rank of a member of a group. It keeps them, so that it is not overtaken by the members that
+/// were published straight to its destination. A message that was unroutable has lost its place.
+fn place_in_group(
+    store: &impl StoreRead,
+    departure: &Departure,
+    message: &MessageRecord,
+) -> StoreResult<Option<Position>> {
+    let Departure { queue_id, sequence, row } = departure;
+    if row.ticket.group == 0 || row.retained_at_ms != 0 {
+        return Ok(None);
+    }
+    let (due_at_ms, _) = message.current_times(message_records::place(store, *queue_id, *sequence)?);
+    Ok(Some(Position { due_at_ms, sequence: *sequence }.ranked(row.ticket.rank_offset)))
 }

@@ -11,12 +11,12 @@ use super::enqueue::Draft;
 use super::targets::{Routes, Targets};
 use super::{conflict, overflow, version};
 use crate::apply::step::Step;
-use crate::command::{OnConflict, keys_bytes};
+use crate::command::{Due, OnConflict, keys_bytes};
 use crate::limits::{BACKGROUND_COST_MAX, FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
 use crate::record::{HistoryEvent, HistoryEventKind, MessageRecord, Ticket, encoded_len};
 use crate::refusal::Refusal;
 use crate::state::shared_bodies;
-use crate::store::{Store, StoreResult, key};
+use crate::store::{Position, Store, StoreResult, key};
 
 /// The approximate size of the keys and index rows of one copy.
 const COPY_OVERHEAD_BYTES: usize = 128;
@@ -93,12 +93,14 @@ fn needs_room(step: &mut Step<'_, impl Store>, queue_id: u64, copy: &Draft) -> S
     Ok(conflict::growth(step, queue_id, copy.on_conflict, identity, copy.load())?.is_none())
 }
 
-/// Copies a message to the next batch of target queues, skipping queue IDs up to and including `after`.
+/// Copies a message to the next batch of target queues, skipping queue IDs up to and including `after`. A copy that
+/// has no conflict to resolve takes the due time and rank in `place`, if there is one.
 pub fn store_batch(
     step: &mut Step<'_, impl Store>,
     mut draft: Draft,
     targets: &Targets,
     after: u64,
+    place: Option<Position>,
 ) -> StoreResult<Progress> {
     let row = &draft.row;
     let (body_bytes, copy_bytes) =
@@ -133,6 +135,10 @@ pub fn store_batch(
         let lookups_before = step.budget.command_cost();
         if needs_room(step, *target, &copy)? {
             overflow::admit_forced(step, *target, size, copy.row.priority)?;
+            if let Some(place) = place.filter(|_| !matches!(copy.due, Due::At(_))) {
+                copy.due = Due::Inherited(place.due_at_ms);
+                copy.row.rank_offset = step.meta.row().last_sequence + 1 - place.sequence;
+            }
         }
         conflict::store(step, *target, copy.addressed_to(*target, targets))?;
         // There is no publisher to charge for the lookups.

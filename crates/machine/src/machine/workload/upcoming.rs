@@ -80,7 +80,9 @@ pub(super) fn count(tally: &mut Tally<'_, impl StoreRead>) -> StoreResult<()> {
 
 impl Job {
     fn scheduled(queue: &Queue, position: Position, ticket: Ticket) -> Job {
-        let (sequence, release) = (position.sequence, Timer::release(queue.id, position.ranked(ticket.rank_offset)));
+        // Held messages are released before all others with the same due time.
+        let turn = if ticket.routes_due { 0 } else { queue.id };
+        let (sequence, release) = (position.sequence, Timer::release(turn, position.ranked(ticket.rank_offset)));
         Job { sequence, ticket, release, stage: Stage::Scheduled, is_successor: queue.leases.is_successor(sequence) }
     }
 
