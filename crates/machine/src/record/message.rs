@@ -228,6 +228,10 @@ pub(crate) struct Ticket {
     /// an export, or as a message that this one replaced or succeeded.
     #[prost(bool, tag = "34")]
     pub received_earlier: bool,
+    /// Whether the job was imported after a handler had received it. Its group was waiting for it then, and does so
+    /// again if it is the first member to become ready.
+    #[prost(bool, tag = "40")]
+    pub resumes_group: bool,
     /// See [`MessageRecord::is_dead_letter_in`].
     #[prost(bool, tag = "35")]
     pub is_dead_letter: bool,
@@ -263,7 +267,15 @@ impl Ticket {
     /// Returns the ticket of a message that starts again with its first attempt.
     pub fn with_all_attempts(self) -> Ticket {
         let received_earlier = self.was_received();
-        Ticket { delivery_count: 0, requeued: 0, alone: false, debounced_since_ms: 0, received_earlier, ..self }
+        Ticket {
+            delivery_count: 0,
+            requeued: 0,
+            alone: false,
+            debounced_since_ms: 0,
+            received_earlier,
+            resumes_group: false,
+            ..self
+        }
     }
 
     /// Returns whether a message that is due at `due_ms` may be unable to start then, because of its group or expiry.

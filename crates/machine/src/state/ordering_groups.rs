@@ -40,6 +40,9 @@ impl<S: Store> OrderingGroups<'_, S> {
         let (mut group, new) = (self.read(ticket.group)?, member(position, &ticket));
         self.queue.ready.insert_waiting(self.store, position, ticket);
         self.store.put(Table::GroupMembers, &self.member_key(ticket.group, &new), new);
+        if ticket.resumes_group && !ticket.was_delivered() && self.is_vacant(ticket.group, &group) {
+            group.current = position.sequence;
+        }
         let number = std::mem::take(&mut self.queue.ready.inherited_number);
         match lane_of(&mut group, new.priority) {
             Some(lane) => {
@@ -181,6 +184,12 @@ impl<S: Store> OrderingGroups<'_, S> {
             if settings.group_concurrency_max > 1 { group.leased += 1 } else { group.current = sequence }
         }
         self.update(id, group)
+    }
+
+    /// Returns whether a group runs one message at a time, and has none that is ready or in progress.
+    fn is_vacant(&self, id: u64, group: &GroupRecord) -> bool {
+        let is_serial = id != 0 && self.queue.settings().group_concurrency_max <= 1;
+        is_serial && group.lanes.is_empty() && group.current == 0 && group.leased == 0
     }
 
     /// Returns the number of slots for the group's ready messages. A ready retry can use the slot that it occupies.

@@ -3,7 +3,7 @@
 use dwell_machine::MutationOutcome::{Done, RetryCancelled};
 use dwell_machine::*;
 
-use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, dead_letters_to, declare, job, keyed, named, replacing};
+use crate::jobs::fixture::{HOUR_MS, Node, QUEUE, dead_letters_to, declare, job, keyed, member, named, replacing};
 use crate::jobs::held::{HOLDING, delayed, later};
 
 const MINUTE_MS: u64 = 60_000;
@@ -113,6 +113,18 @@ fn a_successor_takes_the_place_of_the_leased_message_unless_it_is_gone() {
         source.publish([PublishMessage { expires_at_ms, ..replacing("v2", 0) }]);
         source.run_until(MINUTE_MS);
         assert_eq!(runs(copy_of(&source)), [(expected.to_owned(), MINUTE_MS)]);
+    }
+}
+
+#[test]
+fn an_imported_group_waits_for_its_received_job_despite_higher_priorities() {
+    for due_at_ms in [0, MINUTE_MS] {
+        let mut copy = Node::plain();
+        let received = PublishMessage { due_at_ms, was_received: true, ..member("a0") };
+        copy.publish([received, PublishMessage { due_at_ms, priority: 9, ..member("a1") }]);
+        copy.run_until(HOUR_MS);
+        copy.reopen();
+        assert_eq!(runs(copy), [("a0".to_owned(), HOUR_MS), ("a1".to_owned(), HOUR_MS)]);
     }
 }
 

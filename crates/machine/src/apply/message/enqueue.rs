@@ -38,6 +38,8 @@ pub(crate) struct Draft {
     pub lease_lost: bool,
     /// See [`Ticket::received_earlier`].
     pub received_earlier: bool,
+    /// See [`Ticket::resumes_group`].
+    pub resumes_group: bool,
 }
 
 impl Draft {
@@ -91,6 +93,7 @@ impl Draft {
             on_conflict: message.on_conflict,
             lease_lost: false,
             received_earlier: message.was_received,
+            resumes_group: message.was_received,
         }
     }
 
@@ -118,6 +121,7 @@ impl Draft {
             on_conflict: None,
             lease_lost: ticket.lease_lost,
             received_earlier: ticket.was_received(),
+            resumes_group: false,
         }
     }
 
@@ -209,6 +213,7 @@ fn register(
         rank_offset: row.rank_offset,
         lease_lost: draft.lease_lost,
         received_earlier: draft.received_earlier,
+        resumes_group: draft.resumes_group,
         is_dead_letter: !row.deaths.is_empty() && row.is_dead_letter_in(&queue.name),
         is_tracked: row.is_tracked,
         has_failed: row.earlier_attempts() > 0,
