@@ -525,3 +525,15 @@ fn a_message_without_a_route_is_not_a_failed_job() {
     assert_eq!(node.bulk(retry_all(HOLDING)).mutated, 0);
     assert_eq!([RETRY, RECALL].map(|it| node.mutate_in(HOLDING, "m", it, false)), [[Unknown], [Done]]);
 }
+
+#[test]
+fn a_message_that_is_routed_after_its_deadline_replaces_nothing() {
+    let mut node = delayed(ExchangeKind::Direct, &[]);
+    let late = PublishMessage { expires_at_ms: 200, ..later(replacing("late", 0), 100) };
+    node.publish([replacing("waiting", HOUR_MS), late]);
+    node.run_until(300);
+    node.apply(Command::Bind(binding("later", QUEUE)));
+    node.start_worker(1);
+    node.run_until(HOUR_MS);
+    assert_eq!(node.bodies(), ["waiting"]);
+}

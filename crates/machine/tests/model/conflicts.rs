@@ -232,6 +232,9 @@ impl Reference {
         exposure: Exposure,
         mut place: Option<(u64, u64)>,
     ) {
+        if (1..=self.now_ms).contains(&copy.published_expiry_ms) {
+            copy.conflict_action = None;
+        }
         if self.is_superseded(queue, &copy) {
             self.totals(queue).deduplicated += 1;
             return self.record_in(queue, copy.version, &copy.content.message_id, HistoryEventKind::Replaced.into());
