@@ -129,3 +129,13 @@ fn a_replacement_waits_for_a_job_that_an_earlier_replacement_has_unblocked() {
     }
     assert_eq!(workload(&node), [2, 0, 1]);
 }
+
+#[test]
+fn a_held_member_of_a_group_waits_for_an_earlier_member_with_the_same_due_time() {
+    let mut node = delayed(ExchangeKind::Fanout, &[QUEUE]);
+    let first = PublishMessage { group: "a".into(), ..replacing("first", 100) };
+    let second = PublishMessage { group: "a".into(), ..later(job("second"), 100) };
+    let successor = later(replacing("successor", 0), 200);
+    node.publish([first, second, successor]);
+    assert_eq!(workload(&node), [1, 0, 2]);
+}

@@ -3,6 +3,7 @@
 //! They are counted in due order, because a message from a delayed exchange meets the others with its ID only when it is
 //! due. It can replace those that still wait, but must wait for one that has started.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -214,11 +215,13 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             return Ok(());
         }
         rivals.retain(exists);
+        let mut rank = job.release.sequence;
         if let Some(options) = row.on_conflict_in(queue.id) {
             let (running, mut waiting): (Vec<Job>, Vec<Job>) = rivals.iter().partition(|it| it.stage == Stage::Running);
             let replaces = |it: &Job| self.rows.get(&it.sequence).is_some_and(|it| it.replaces_in(queue.id));
             waiting.sort_by_key(|it| it.is_viable() || replaces(it));
             if let Some(old) = waiting.last() {
+                rank = self.rank_after_replacing(&job, old);
                 self.take_place(&mut job, old, options.action())?;
             }
             if waiting.last().is_some_and(Job::is_viable) && !row.replaces_in(queue.id) {
@@ -246,8 +249,33 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             rivals.truncate(CONFLICTS_MAX);
             rivals.push(job.sequence);
         }
+        // A member of a group waits for the queue's own messages that precede it.
+        let turn = Timer { queue: queue.id, sequence: rank, ..job.release };
+        if job.ticket.group != 0 && job.release.at_ms == now_ms && self.has_release_before(turn) {
+            job.release = turn;
+        }
         self.schedule(job);
         Ok(())
+    }
+
+    /// Returns the rank of an arriving job that replaces `old`, or 0 if it takes over an earlier due time.
+    fn rank_after_replacing(&self, new: &Job, old: &Job) -> u64 {
+        match old.release.at_ms.cmp(&new.release.at_ms) {
+            Ordering::Less => 0,
+            Ordering::Equal if new.ticket.group == old.ticket.group => old.release.sequence,
+            _ => self.last_rank(new),
+        }
+    }
+
+    /// Returns a rank that follows those of all stored messages.
+    fn last_rank(&self, job: &Job) -> u64 {
+        self.tally.state.meta.row().last_sequence.saturating_add(job.sequence)
+    }
+
+    /// Returns whether a job with a lower rank has yet to be released at the same time and in the same queue.
+    fn has_release_before(&self, release: Timer) -> bool {
+        let mut earlier = self.releases.range(Timer { sequence: 0, ..release }..release);
+        earlier.any(|(timer, sequence)| self.jobs.get(sequence).is_some_and(|job| job.release == *timer))
     }
 
     /// Passes the due time or the group's slot between an arriving job and the newest waiting one with its ID.
@@ -259,14 +287,8 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
             ConflictAction::ReplaceBody if old.release.at_ms > new.release.at_ms => {
                 // The replacement follows the other messages with that due time, unless it inherits a place in its group.
                 let inherits = new.ticket.group != 0 && new.ticket.group == old.ticket.group;
-                new.release = if inherits {
-                    old.release
-                } else {
-                    Timer {
-                        sequence: self.tally.state.meta.row().last_sequence.saturating_add(new.sequence),
-                        ..old.release
-                    }
-                };
+                let rank = if inherits { old.release.sequence } else { self.last_rank(new) };
+                new.release = Timer { sequence: rank, ..old.release };
                 new.ticket.expires_at_ms = self.rows[&new.sequence].expiry_if_ready_at(old.release.at_ms);
             }
             _ => {}
