@@ -22,7 +22,9 @@ pub fn check(trace: &Trace) -> Checked {
             let has_run = received.contains(&it.copy);
             let is_present = before.find(it.sequence).is_some();
             let is_true = match outcome {
-                Done if it.is_held() && before.messages.iter().any(|new| replaces_held(trace, before, new, it)) => {
+                Done if it.is_held()
+                    && before.messages.iter().any(|new| replaces_held(trace, before, step, new, it)) =>
+                {
                     false
                 }
                 Done | Recalled => !has_run,
@@ -60,14 +62,14 @@ fn successor(trace: &Trace, before: &Step, step: &Step) -> Option<u64> {
     (was_leased && trace.job(new).queue == new.queue).then_some(new.copy)
 }
 
-/// Returns whether `new` was published to a destination of a held message to replace it, and can run.
-fn replaces_held(trace: &Trace, step: &Step, new: &Message, held: &Message) -> bool {
+/// Returns whether `new` was published to a destination of a held message to replace it, and can still run at `step`.
+fn replaces_held(trace: &Trace, before: &Step, step: &Step, new: &Message, held: &Message) -> bool {
     let job = trace.job(new);
     job.action == Some(ConflictAction::Replace)
         && (job.queue, new.copy) == (new.queue, new.sequence)
         && new.job > held.job
         && trace.share_id(new, held)
-        && step.find(held.sequence).is_some_and(|it| it.destinations.contains(&new.queue))
+        && before.find(held.sequence).is_some_and(|it| it.destinations.contains(&new.queue))
         && !new.has_failed()
         && !new.is_expired(new.due_ms.max(step.now_ms))
 }

@@ -27,6 +27,9 @@ pub fn reason(trace: &Trace, step: &Step, old: &Message) -> Option<Removal> {
     // A failed job takes part in conflicts again once it is retried.
     let is_live = !old.has_failed() || claimed == Some(Verb::Retry);
     let is_update = |it: &Message| trace.share_id(it, old) && trace.job(it).action.is_some();
+    // An update that a step reschedules can be routed, and superseded, in that same step.
+    let is_revived = |it: &Message| is_update(it) && matches!(trace.claimed(step, it), Some(Verb::Reschedule(_)));
+    let has_update = step.messages.iter().any(is_update) || trace.steps[step.index - 1].messages.iter().any(is_revived);
     Some(match step.event {
         Event::Settled(sequence, Verdict::Ack) if sequence == old.sequence => Removal::Acknowledged,
         Event::Deleted { queue, if_empty: false } if queue == old.queue => Removal::QueueDeleted,
@@ -35,9 +38,7 @@ pub fn reason(trace: &Trace, step: &Step, old: &Message) -> Option<Removal> {
         _ if old.state == MessageState::Leased && is_unwanted && !dead_letters => Removal::Discarded,
         _ if is_live && has_rival(trace, step, old.job) => Removal::Replaced,
         // Even an older body is better than one that expires before it can run.
-        _ if is_live && old.is_expired(old.due_ms.max(step.now_ms)) && step.messages.iter().any(is_update) => {
-            Removal::Replaced
-        }
+        _ if is_live && old.is_expired(old.due_ms.max(step.now_ms)) && has_update => Removal::Replaced,
         _ => return None,
     })
 }

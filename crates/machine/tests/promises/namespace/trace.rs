@@ -203,8 +203,19 @@ impl Trace {
             Event::Batch { mutated, .. } => {
                 *mutated > 0 && self.selects(request, old) && (request.revoke || old.state != MessageState::Leased)
             }
+            // The outcome of its replacement answers for a held message.
+            _ if old.is_held()
+                && request.verb == Verb::Recall
+                && request.target == Target::Id(self.job(old).id)
+                && old.is_shown_in(request.queue)
+                && step.outcomes().iter().all(|it| it.0 != old.sequence)
+                && step.find_copy(old.copy).is_none() =>
+            {
+                true
+            }
             _ => step.outcomes().iter().any(|&(sequence, outcome)| {
-                let is_removal = request.verb == Verb::Recall && matches!(outcome, Failed | RetryCancelled);
+                let removes = matches!(outcome, Failed | RetryCancelled) || outcome == Replaced && old.is_held();
+                let is_removal = request.verb == Verb::Recall && removes;
                 sequence == old.sequence && (is_removal || matches!(outcome, Done | Revoked))
             }),
         };
