@@ -15,8 +15,8 @@ pub fn check(trace: &Trace) -> Checked {
     let mut unfinished = BTreeSet::new();
     // A group no longer has to wait for these messages, so they may take any place among those with their due time.
     let mut rescheduled_retries = BTreeSet::new();
-    // The messages that have their rank from a delayed exchange.
-    let mut routed = BTreeSet::new();
+    // The messages that have their rank from a delayed exchange, or from a bulk reschedule of another priority.
+    let mut unranked = BTreeSet::new();
     let is_replaced = |event: &HistoryEvent| event.kind() == HistoryEventKind::Replaced;
     for (before, step) in trace.transitions() {
         eligibility.observe_endings(before, step);
@@ -28,8 +28,10 @@ pub fn check(trace: &Trace) -> Checked {
                     && trace.events_at(it.sequence, step.now_ms).any(is_replaced)
             });
             arrivals.insert(new.sequence, old.map_or((new.sequence, 0, 0), |old| arrivals[&old.sequence]));
-            if old.map_or(trace.jobs[new.job].via_exchange, |old| routed.contains(&old.sequence)) {
-                routed.insert(new.sequence);
+            let crosses_priorities = |old: &Message| old.priority != new.priority && arrivals[&old.sequence].1 != 0;
+            let is_unranked = |old: &Message| unranked.contains(&old.sequence) || crosses_priorities(old);
+            if old.map_or(trace.jobs[new.job].via_exchange, is_unranked) {
+                unranked.insert(new.sequence);
             }
             if old.is_some_and(|old| unfinished.contains(&old.sequence)) {
                 unfinished.insert(new.sequence);
@@ -70,7 +72,7 @@ pub fn check(trace: &Trace) -> Checked {
                 let is_exempt = was_blocked
                     || came_later
                     || rescheduled_retries.contains(&other.sequence) && other.due_ms == start.due_ms
-                    || (routed.contains(&start.sequence) || routed.contains(&other.sequence))
+                    || (unranked.contains(&start.sequence) || unranked.contains(&other.sequence))
                         && other.due_ms == start.due_ms
                     || other.priority != start.priority
                     || eligibility.retries.contains(&start.sequence);
