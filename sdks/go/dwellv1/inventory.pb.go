@@ -1592,7 +1592,7 @@ type MutationProgress struct {
 	// With `Selection.all_queues`, the number of non-empty queues that were skipped because the user may see them, but
 	// not recall from them.
 	QueuesDenied uint64 `protobuf:"varint,16,opt,name=queues_denied,json=queuesDenied,proto3" json:"queues_denied,omitempty"`
-	// True if matches may have been missed, because messages moved between queues meanwhile.
+	// True if matches may have been missed, because messages moved between queues or were replaced meanwhile.
 	MayBeIncomplete bool `protobuf:"varint,17,opt,name=may_be_incomplete,json=mayBeIncomplete,proto3" json:"may_be_incomplete,omitempty"`
 	// The number of matching messages to which the operation was not applied, or would not be in a dry run. This is the sum
 	// of `leased`, `held`, `failed`, `expired`, `queue_missing`, `queue_full` and `superseded`.

@@ -114,7 +114,7 @@ const (
 	WaitCause_WAIT_CAUSE_LOW_DISK WaitCause = 9
 	// The queue has no consumers, and stores the dead letters of other queues. This is never late.
 	WaitCause_WAIT_CAUSE_DEAD_LETTERS WaitCause = 10
-	// The queue is a delay queue: an AMQP queue that has never been consumed, and dead-letters its messages when they
+	// The queue is a delay queue: an AMQP queue that has never had workers, and dead-letters its messages when they
 	// expire. This is healthy.
 	WaitCause_WAIT_CAUSE_AWAITING_EXPIRY WaitCause = 11
 	// The namespace has been restored and not yet resumed. All its queues have this cause, and none is late.

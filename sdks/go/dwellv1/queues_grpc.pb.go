@@ -80,11 +80,11 @@ type QueuesClient interface {
 	//
 	// - `NOT_FOUND`: The queue does not exist.
 	ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error)
-	// Lists the delay queues that have messages and may dead-letter them directly or through exchanges to a queue. No
+	// Lists the delay queues that have messages and may pass them to a queue, also through other delay queues. No
 	// other call on that queue covers these messages. Delay queues that the user may not see are omitted, unless the
 	// user may recall in the given queue.
 	//
-	// A delay queue is an AMQP queue that has never been consumed, and dead-letters its messages when they expire.
+	// A delay queue is an AMQP queue that has never had workers, and dead-letters its messages when they expire.
 	ListDelayQueues(ctx context.Context, in *ListDelayQueuesRequest, opts ...grpc.CallOption) (*ListDelayQueuesResponse, error)
 	// Gets a queue's depth, rates and lateness during the last hour. Samples are about 15 seconds apart, or more while
 	// the queue is unchanged or the node has hundreds of busy queues. Each replica keeps its own samples in memory, so
@@ -233,11 +233,11 @@ type QueuesServer interface {
 	//
 	// - `NOT_FOUND`: The queue does not exist.
 	ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error)
-	// Lists the delay queues that have messages and may dead-letter them directly or through exchanges to a queue. No
+	// Lists the delay queues that have messages and may pass them to a queue, also through other delay queues. No
 	// other call on that queue covers these messages. Delay queues that the user may not see are omitted, unless the
 	// user may recall in the given queue.
 	//
-	// A delay queue is an AMQP queue that has never been consumed, and dead-letters its messages when they expire.
+	// A delay queue is an AMQP queue that has never had workers, and dead-letters its messages when they expire.
 	ListDelayQueues(context.Context, *ListDelayQueuesRequest) (*ListDelayQueuesResponse, error)
 	// Gets a queue's depth, rates and lateness during the last hour. Samples are about 15 seconds apart, or more while
 	// the queue is unchanged or the node has hundreds of busy queues. Each replica keeps its own samples in memory, so
