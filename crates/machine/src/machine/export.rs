@@ -177,15 +177,6 @@ fn ttl_start_ms(ticket: &Ticket, record: &MessageRecord) -> u64 {
     ticket.expires_at_ms.saturating_sub(record.ttl_ms)
 }
 
-/// Gives a dead letter the deadline that a retry would give it. A late one is not omitted, because its dead-letter queue
-/// would still deliver it. It becomes due before its deadline instead, as every publish must.
-fn restore_deadline(view: &mut MessageView) {
-    view.record.restore_deadline();
-    if let Some(latest_ms) = view.record.published_expiry_ms.checked_sub(1) {
-        view.due_at_ms = view.due_at_ms.min(latest_ms);
-    }
-}
-
 /// The reader of one page, whose records all come from the same queue or holding queue.
 struct Scan<'a> {
     machine: &'a Machine,
@@ -257,13 +248,10 @@ impl Scan<'_> {
             view.due_at_ms = predicted.position.due_at_ms;
         }
         let is_late = (1..=view.due_at_ms.max(machine.now_ms())).contains(&record.published_expiry_ms);
-        if ticket.is_dead_letter {
-            restore_deadline(&mut view);
-        }
         let omission =
             if predicted.is_none() { Some(Omission::Superseded) } else { is_late.then_some(Omission::Expired) };
         let ttl_from_ms = match view.state {
-            _ if awaits_routing || ticket.is_dead_letter => 0,
+            _ if awaits_routing => 0,
             MessageState::Scheduled if is_held || view.due_at_ms != found.position.due_at_ms => {
                 let has_ttl = record.ttl_ms != 0 || is_held && self.queue.settings().message_ttl_ms != 0;
                 if has_ttl { view.due_at_ms } else { 0 }

@@ -186,30 +186,6 @@ fn a_failed_job_is_exported_as_a_retry_would_treat_it() {
 }
 
 #[test]
-fn every_dead_letter_is_exported_with_the_deadline_of_its_job() {
-    let mut source = Node::new(dead_letters_to("dead"));
-    source.apply(declare("dead", QueueSettings { message_ttl_ms: 24 * HOUR_MS, ..Default::default() }));
-    source.run_until(1);
-    source.publish([
-        PublishMessage { ttl_ms: MINUTE_MS, expires_at_ms: 2 * HOUR_MS, ..named("viable") },
-        PublishMessage { expires_at_ms: MINUTE_MS, ..named("late") },
-        PublishMessage { expires_at_ms: MINUTE_MS, ..named("expired") },
-    ]);
-    source.receive(2);
-    (0..2).for_each(|run| source.reject(run));
-    source.run_until(HOUR_MS);
-    let mut copy = Node::plain();
-    copy.run_until(HOUR_MS);
-    for letter in export(&source, "dead") {
-        let message = letter.to_publish(QUEUE);
-        assert!(letter.omission.is_none() && message.due_at_ms < message.expires_at_ms, "{letter:?}");
-        copy.publish([message]);
-    }
-    assert_eq!(copy.view().totals.expired, 2);
-    assert_eq!(export(&copy, QUEUE)[0].view.expires_at_ms, HOUR_MS + MINUTE_MS);
-}
-
-#[test]
 fn a_delayed_exchange_retains_an_imported_message_that_is_due_and_has_no_route() {
     let mut source = delayed(ExchangeKind::Direct, &[]);
     source.publish([later(job("a"), MINUTE_MS)]);
