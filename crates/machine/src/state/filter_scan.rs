@@ -312,7 +312,7 @@ impl<'a> FilterScan<'a> {
     }
 
     /// Examines the recall of a held message whose job lives on in newer messages. It counts as they do, and is skipped
-    /// if they stay to run in its place.
+    /// if they stay to run in its place. A scan of the holding queue itself never skips it, so a purge empties that queue.
     fn visit_replaced(&mut self, context: &mut Context<'_, impl StoreRead>, change: Change) -> StoreResult<Visit> {
         let mut may_be_received = change.found.ticket.was_received();
         let mut destinations_that_run_it = 0;
@@ -325,7 +325,8 @@ impl<'a> FilterScan<'a> {
             may_be_received |= *has_received_one || stays;
             destinations_that_run_it += usize::from(stays);
         }
-        if destinations_that_run_it == change.replacements.len() {
+        let scans_holding_queue = self.is_ordered() && change.queue_id == self.request.queue_id;
+        if destinations_that_run_it == change.replacements.len() && !scans_holding_queue {
             self.counts.skipped.superseded += 1;
             return Ok(Visit::Passed);
         }

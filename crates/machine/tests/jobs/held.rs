@@ -476,9 +476,11 @@ fn a_held_message_does_not_answer_for_a_replacement_that_is_stored() {
             (0..failures).for_each(|run| node.fail(run, 1000));
             node
         };
+        let mut node = prepare();
+        assert_eq!(recall_matching(&mut node, HOLDING, only_old()), [1, 1, 0]);
         for queue in [QUEUE, HOLDING] {
             let mut node = prepare();
-            assert_eq!(recall_matching(&mut node, queue, only_old()), [0, 0, 1]);
+            assert_eq!(recall_matching(&mut node, QUEUE, only_old()), [0, 0, 1]);
             assert_eq!([by_handle(&mut node, QUEUE, postpone(1)), by_handle(&mut node, queue, RECALL)], [Replaced; 2]);
             assert_eq!(counts(&node, HOLDING).scheduled, 0);
         }

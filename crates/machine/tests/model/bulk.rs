@@ -54,7 +54,8 @@ impl Reference {
                 self.rank_last(sequence);
             }
             if request.operation == Operation::Recall && self.is_held_in_vain(sequence) {
-                self.recall_replaced(request, sequence, &matching, &mut counts);
+                let may_skip = !filter.sequences.is_empty() || self.messages[&sequence].queue != request.queue;
+                self.recall_replaced(request, sequence, &matching, may_skip, &mut counts);
                 continue;
             }
             count_outcome(&mut counts, self.change(request, sequence));
@@ -63,13 +64,20 @@ impl Reference {
         Reply::MutatedMatching { counts: Box::new(counts), next: None, rescan }
     }
 
-    /// Recalls a held message that has replacements, unless one stays in each of its destinations.
-    fn recall_replaced(&mut self, request: Request, sequence: u64, matching: &[u64], counts: &mut BulkCounts) {
+    /// Recalls a held message that has replacements, unless it may be skipped and one stays in each of its destinations.
+    fn recall_replaced(
+        &mut self,
+        request: Request,
+        sequence: u64,
+        matching: &[u64],
+        may_skip: bool,
+        counts: &mut BulkCounts,
+    ) {
         let stays = |it: &u64| !matching.contains(it) || self.messages[it].is_leased() && !request.revoke;
         let was_received = |it: &u64| self.messages[it].is_leased() || self.messages[it].exposure != Exposure::Never;
         let destinations = self.destinations(&self.messages[&sequence]);
         let all: Vec<_> = destinations.iter().map(|queue| self.replacements(*queue, sequence)).collect();
-        if all.iter().all(|it| it.as_ref().is_some_and(|it| it.stored.iter().any(stays))) {
+        if may_skip && all.iter().all(|it| it.as_ref().is_some_and(|it| it.stored.iter().any(stays))) {
             return count_skip(counts, Skip::Superseded);
         }
         let may_run =
