@@ -91,8 +91,10 @@ struct Candidate {
     /// The record's version, or 0 if the message has never moved.
     version: u64,
     parent: u64,
-    /// Whether this is a later arrival, which matters only if it is the successor of a leased message.
+    /// Whether this is a later arrival, which matters only if it continues the job of an earlier message.
     is_late: bool,
+    /// Whether it has replaced a waiting message.
+    is_replacement: bool,
 }
 
 /// A search in progress. Apart from fixed limits, its memory grows only with the number of queues.
@@ -347,15 +349,19 @@ impl Search {
         }
         let is_late = record.version_or(at.sequence) > self.limit.map_or(self.last_sequence, |it| it.last_sequence);
         let is_candidate = if is_late {
-            let may_replace = self.watches_replacements() && record.conflict_action.is_some();
-            self.may_be_incomplete |= may_replace && record.first_published_at_ms != 0;
-            may_replace && !self.may_be_incomplete
+            self.watches_replacements() && record.conflict_action.is_some() && !self.may_be_incomplete
         } else {
             self.limit.is_none_or(|start| start.includes(at.sequence, &record))
                 && (!self.is_catching_up() || self.was_missed(at, &record))
         };
         if is_candidate {
-            self.candidates.push_back(Candidate { at, version: record.version, parent: parent_of(&record), is_late });
+            self.candidates.push_back(Candidate {
+                at,
+                version: record.version,
+                parent: parent_of(&record),
+                is_late,
+                is_replacement: record.first_published_at_ms != 0,
+            });
         }
         Ok(())
     }
@@ -370,14 +376,17 @@ impl Search {
                 if queue.has_deferred() && self.scope.contains(&queue.id) {
                     self.defer(candidate);
                 }
+                // It may have matched, and may have been replaced in turn.
+                self.may_be_incomplete |= candidate.is_late && candidate.is_replacement;
                 continue;
             };
-            if candidate.is_late {
-                self.may_be_incomplete |= found.ticket.received_earlier;
-                continue;
-            }
             bytes_read += found.ticket.read_bytes();
-            matches.extend(self.matching_copies(machine, store, candidate, found, &mut bytes_read)?);
+            if !candidate.is_late {
+                matches.extend(self.matching_copies(machine, store, candidate, found, &mut bytes_read)?);
+            } else if candidate.is_replacement || found.ticket.received_earlier {
+                self.may_be_incomplete |=
+                    !self.matching_entries(machine, store, queue, found, &mut bytes_read)?.is_empty();
+            }
             if bytes_read >= RESOLVE_BYTES_MAX {
                 break;
             }
@@ -408,11 +417,8 @@ impl Search {
         let has_group = found.ticket.group != 0;
         let version = if candidate.version == 0 { sequence } else { candidate.version };
         let mut copies = Vec::new();
-        for (queue, entry) in self.shown_in(machine, store, source, found, bytes_read)? {
+        for (queue, entry) in self.matching_entries(machine, store, source, found, bytes_read)? {
             let state = entry.state();
-            if !includes(&self.filter, state) || !entry.matches(store, queue, &self.filter, bytes_read)? {
-                continue;
-            }
             let mark = match entry {
                 _ if candidate.version == 0 => Mark::All,
                 Entry::Own(_) => Mark::Stored { queue: queue.id, sequence },
@@ -423,6 +429,24 @@ impl Search {
             copies.push(SearchMatch { queue: queue.name.clone(), sequence, state, bytes, has_group, view });
         }
         Ok(copies)
+    }
+
+    /// Returns the searched queues in which a message of `source` meets the conditions that its record does not answer.
+    fn matching_entries<'a>(
+        &self,
+        machine: &'a Machine,
+        store: &impl StoreRead,
+        source: &'a Queue,
+        found: Located,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Vec<(&'a Queue, Entry)>> {
+        let mut entries = Vec::new();
+        for (queue, entry) in self.shown_in(machine, store, source, found, bytes_read)? {
+            if includes(&self.filter, entry.state()) && entry.matches(store, queue, &self.filter, bytes_read)? {
+                entries.push((queue, entry));
+            }
+        }
+        Ok(entries)
     }
 
     /// Returns the searched queues in which a message of `source` is counted.

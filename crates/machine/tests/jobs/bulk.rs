@@ -283,3 +283,18 @@ fn a_queue_deletes_cleanly_after_a_bulk_reschedule_of_its_groups() {
     node.mutate("b1", postpone(HOUR_MS), false);
     node.assert_deletes_cleanly();
 }
+
+#[test]
+fn a_replacement_that_does_not_match_leaves_a_bulk_recall_complete() {
+    for (due_from_ms, is_incomplete) in [(1, true), (HOUR_MS, false)] {
+        let mut node = Node::plain();
+        node.run_until(1);
+        node.upsert(replacing("old", 2 * HOUR_MS));
+        pad(&mut node, HOUR_MS);
+        let filter = Filter { scheduled: true, due_from_ms, ..Filter::default() };
+        let (_, search) = try_recall(&mut node, filter, |node| {
+            node.upsert(replacing("new", 100));
+        });
+        assert_eq!(search.is_some_and(|it| it.may_be_incomplete()), is_incomplete);
+    }
+}
