@@ -377,3 +377,19 @@ fn a_job_that_alone_exceeds_the_size_limit_is_the_only_one_dropped() {
     node.run_until(HOUR_MS);
     assert_eq!((node.view().counts.failed, node.view().totals.failed_dropped), (5, 1));
 }
+
+#[test]
+fn a_retry_by_id_counts_the_reads_of_namesakes_toward_its_page() {
+    const JOBS: usize = 40;
+    let mut node = with_one_attempt(QueueSettings::default());
+    publish_and_fail(&mut node, replacing("other", 0));
+    for _ in 0..JOBS {
+        let mut message = named("a");
+        message.content.body = vec![b'x'; 100_000].into();
+        publish_and_fail(&mut node, message);
+    }
+    let command =
+        MutateById { queue: QUEUE.into(), message_id: "a".into(), mutation: Some(RETRY), ..Default::default() };
+    let Reply::Mutated { outcomes, has_more, .. } = node.apply(Command::MutateById(command)) else { panic!() };
+    assert!(has_more && (1..JOBS / 4).contains(&outcomes.len()), "{outcomes:?}");
+}

@@ -39,7 +39,10 @@ pub fn by_handle(step: &mut Step<'_, impl Store>, command: Mutate) -> ApplyResul
         let holdings = step.contents(request.queue_id).holding_queues();
         let reads_held = !holdings.is_empty() || step.queues[request.queue_id].kind() == QueueKind::Holding;
         if reads_held || can_be_refused(step, &request) {
-            check(step, &request, &holdings, &command.sequences, COPIED_BYTES_MAX as u64)?;
+            let excess = check(step, &request, &holdings, &command.sequences, COPIED_BYTES_MAX as u64)?;
+            if let Some(Excess { bytes_read, .. }) = excess {
+                return Err(Refusal::HandlesTooLarge { bytes: bytes_read, limit: COPIED_BYTES_MAX }.into());
+            }
         }
         let mut results = mutate(step, &request, &holdings, &command.sequences, false)?;
         report_routed(step, request.queue_id, &mut results.outcomes)?;
@@ -65,8 +68,13 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
         let holdings = if page.entries.is_empty() { Vec::new() } else { step.contents(queue_id).holding_queues() };
         let represented = find_represented(step, &request, &page)?;
         remove_collisions(step, queue_id, &command.message_id, &mut page)?;
-        if can_be_refused(step, &request) {
-            check(step, &request, &holdings, &page.sequences, u64::MAX)?;
+        // The retry of one job also reads other failed jobs with its ID.
+        let bytes_max = if request.is_retry() { MUTATE_BYTES_MAX } else { u64::MAX };
+        if can_be_refused(step, &request)
+            && let Some(Excess { checked, .. }) = check(step, &request, &holdings, &page.sequences, bytes_max)?
+        {
+            page.sequences.truncate(checked);
+            page.has_more = true;
         }
         let is_recall = matches!(command.mutation, Some(Mutation::Recall(_)));
         let may_be_running = is_recall && !page.sequences.is_empty() && has_lost_lease(step, queue_id, hash)?;
@@ -189,19 +197,26 @@ fn can_be_refused(step: &Step<'_, impl Store>, request: &Request<'_>) -> bool {
     request.is_retry() || request.reschedule().is_some() && settings.amqp.is_some() && settings.dead_letter.is_some()
 }
 
-/// Refuses a request before it changes anything, if it cannot be applied as a whole or would read over `bytes_max`.
+/// The point at which [`check`] has read too much.
+struct Excess {
+    /// The number of messages that have passed. It is at least 1.
+    checked: usize,
+    bytes_read: u64,
+}
+
+/// Refuses a request before it changes anything, if it cannot be applied as a whole. Stops after reading `bytes_max`.
 fn check(
     step: &mut Step<'_, impl Store>,
     request: &Request<'_>,
     holdings: &[u64],
     sequences: &[u64],
     bytes_max: u64,
-) -> ApplyResult<()> {
+) -> ApplyResult<Option<Excess>> {
     let mut reserved = Reserved::default();
     let mut bytes_read = 0;
     for (index, &sequence) in sequences.iter().enumerate() {
         if bytes_read > bytes_max {
-            return Err(Refusal::HandlesTooLarge { bytes: bytes_read, limit: COPIED_BYTES_MAX }.into());
+            return Ok(Some(Excess { checked: index, bytes_read }));
         }
         let (contents, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
         let Some(entry) = contents.get(context.store, holdings, sequence, context.bytes_read)? else { continue };
@@ -216,7 +231,7 @@ fn check(
             _ => {}
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Applies a request to each message in turn. It looks each one up again, because one change can affect the next.
