@@ -1584,7 +1584,7 @@ type MutationProgress struct {
 	// A recall also counts messages that lost an earlier lease. See `MUTATION_OUTCOME_REVOKED`.
 	Revoked uint64 `protobuf:"varint,13,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	// The number of matching messages skipped because a newer message with their ID takes their place. A retry or a move
-	// leaves them where they are. A reschedule ends them, which a dry run does not predict.
+	// leaves them where they are. A reschedule ends those that are not held, which a dry run does not predict.
 	Superseded uint64 `protobuf:"varint,14,opt,name=superseded,proto3" json:"superseded,omitempty"`
 	// The number of `Selection.handles` whose messages have left their queue or do not match the filter, or that are not
 	// failed jobs in a retry.

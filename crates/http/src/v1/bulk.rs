@@ -330,7 +330,7 @@ struct Progress {
     /// The messages that were not retried or moved because the destination is full.
     queue_full: u64,
     /// The messages whose place a newer message with their ID takes. A retry or a move leaves them where they are, and a
-    /// reschedule ends them.
+    /// reschedule ends those that are not held.
     superseded: u64,
     /// The `handles` whose messages have left their queue or do not match the filter, or are not failed jobs in a retry.
     not_found: u64,

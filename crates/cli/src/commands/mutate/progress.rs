@@ -108,7 +108,7 @@ fn details(progress: &MutationProgress, verb: Verb) -> String {
     let leased = if verb.can_revoke() { "skipped (leased; use --revoke to include)" } else { "skipped (leased)" };
     let held = format!("skipped (held by a delayed exchange in {})", progress.holding_queues.join(", "));
     let superseded = match verb {
-        Verb::Reschedule => "dropped (a newer message has the same ID)",
+        Verb::Reschedule => "superseded (a newer message has the same ID)",
         _ => "skipped (another message with the same ID takes its place)",
     };
     let reasons = [
