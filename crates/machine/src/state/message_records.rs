@@ -155,7 +155,7 @@ pub fn erase(store: &mut impl Store, ids: &mut IdIndex, queue: u64, sequence: u6
 }
 
 /// Like [`erase`], for an acknowledged message. If it is keyed by due time, its rows become garbage instead.
-#[inline]
+#[inline(always)] // As a call, it adds measurably to the instructions of every acknowledgement.
 pub fn erase_acknowledged(
     store: &mut impl Store,
     ids: &mut IdIndex,

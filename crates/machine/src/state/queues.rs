@@ -99,7 +99,7 @@ impl Queues {
     }
 
     /// Returns the ID of a queue that a routing key or a binding names. Only its exchange may fill a holding queue.
-    #[inline]
+    #[inline(always)] // As a call, it adds measurably to the instructions of every publish.
     pub fn resolve_target(&self, name: &str) -> Result<u64, Refusal> {
         let id = self.resolve(name)?;
         if name.ends_with(HOLDING_QUEUE_SUFFIX) {

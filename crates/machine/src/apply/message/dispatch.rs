@@ -50,7 +50,7 @@ pub fn admit(
             && let Some(consumer) = step.queues.modify(queue_id).roster.pick(&ticket)
         {
             step.ordering_groups(queue_id).acquire(ticket.group, position.sequence)?;
-            deliver(step, queue_id, consumer, position, ticket, message);
+            deliver(step, queue_id, consumer, position, &ticket, message);
             return Ok(());
         }
         ready::insert(step, queue_id, position, ticket)?;
@@ -60,7 +60,7 @@ pub fn admit(
         if is_in_place {
             queue.garbage.add_dispatched(ticket.priority, position);
         }
-        deliver(step, queue_id, consumer, position, ticket, message);
+        deliver(step, queue_id, consumer, position, &ticket, message);
         return Ok(());
     }
     if is_in_place {
@@ -128,13 +128,13 @@ pub fn catch_up(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
 /// Delivers up to `leases_max` messages. Messages that no consumer can accept are then subject to the length limit.
 fn run_up_to(step: &mut Step<'_, impl Store>, queue_id: u64, leases_max: usize) -> StoreResult<()> {
     for _ in 0..leases_max {
-        let Some((position, ticket)) = take_next(step, queue_id, u64::MAX, Queue::consumer_demand)? else {
+        let Some((position, ticket)) = &take_next(step, queue_id, u64::MAX, Queue::consumer_demand)? else {
             return finish(step, queue_id);
         };
         let mismatch = || corrupt(Table::Turns, format!("a suspect of queue {queue_id} has an ordinary turn"));
-        let consumer = step.queues.modify(queue_id).roster.pick(&ticket).ok_or_else(mismatch)?;
+        let consumer = step.queues.modify(queue_id).roster.pick(ticket).ok_or_else(mismatch)?;
         step.budget.dispatched += 1;
-        deliver(step, queue_id, consumer, position, ticket, None);
+        deliver(step, queue_id, consumer, *position, ticket, None);
     }
     let queue = &step.queues[queue_id];
     if !queue.settings().paused && queue.consumer_demand().is_some_and(|suspects| queue.ready.has_next(suspects)) {
@@ -224,7 +224,7 @@ fn deliver(
     queue_id: u64,
     consumer: u64,
     position: Position,
-    ticket: Ticket,
+    ticket: &Ticket,
     message: Option<Arc<MessageRecord>>,
 ) {
     let Some(Consumer { row, held, .. }) = step.consumers.get(consumer) else { return };
@@ -233,7 +233,7 @@ fn deliver(
     let (attachment, demand) = (row.attachment, row.demand);
     // A prefetched message waits in the client for the earlier ones.
     let terms = Terms { consumer, timeout_ms: 0, is_shared: demand.is_none() && !held.is_empty() };
-    let delivery = Delivery { message, ..step.lease_handler(queue_id).grant(terms, position, ticket) };
+    let delivery = Delivery { message, ..step.lease_handler(queue_id).grant(terms, position, *ticket) };
     step.emit(Effect::Deliver { consumer, attachment, delivery });
     if let Some(demand) = demand {
         step.consumer_handler(queue_id).set_demand(consumer, Some(demand - 1));

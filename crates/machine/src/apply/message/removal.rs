@@ -137,7 +137,7 @@ pub fn end(
 }
 
 /// Adds a message's final outcome to a queue's log.
-#[inline]
+#[inline(always)] // As a call, it adds measurably to the instructions of every acknowledgement.
 pub fn record_outcome(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
@@ -180,6 +180,7 @@ pub fn expire(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, tic
     end(step, queue_id, sequence, ticket, Removal::Died(DeathReason::Expired))
 }
 
+#[inline]
 fn count(totals: &mut Totals, removal: Removal) {
     match removal {
         Removal::Acknowledged => totals.acknowledged += 1,

@@ -39,6 +39,7 @@ impl Source {
 }
 
 impl Bound {
+    #[inline]
     fn timer(self) -> Timer {
         Timer::release(self.source.queue_id, Position { due_at_ms: self.due_at_ms, sequence: self.rank })
     }
