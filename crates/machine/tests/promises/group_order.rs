@@ -4,10 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dwell_machine::{Command, HistoryEvent, HistoryEventKind, MessageState, MutateMatching, Mutation};
+use dwell_machine::{Command, ConflictAction, HistoryEvent, HistoryEventKind, MessageState, MutateMatching, Mutation};
 
 use super::eligibility::Eligibility;
 use super::trace::{Checked, Message, Trace, ensure};
+
+const REPLACING: [ConflictAction; 2] = [ConflictAction::Replace, ConflictAction::ReplaceBody];
 
 pub fn check(trace: &Trace) -> Checked {
     let (mut eligibility, mut arrivals) = (Eligibility::default(), BTreeMap::new());
@@ -21,7 +23,12 @@ pub fn check(trace: &Trace) -> Checked {
     for (before, step) in trace.transitions() {
         eligibility.observe_endings(before, step);
         for new in step.queued().filter(|it| before.find(it.sequence).is_none_or(|old| old.place != it.place)) {
-            let old = before.queued().filter(|it| it.shares_id(new) && it.is_waiting() && !step.has_job(it.job)).last();
+            // The place is that of the newest message that could still run or had itself replaced others, if there is one.
+            let replaced = before.queued().filter(|it| it.shares_id(new) && it.is_waiting() && !step.has_job(it.job));
+            let old = replaced.max_by_key(|it| {
+                let has_replaced = trace.jobs[it.job].action.is_some_and(|action| REPLACING.contains(&action));
+                has_replaced || !it.is_expired(it.due_ms.max(step.now_ms))
+            });
             let old = old.filter(|it| {
                 it.shares_group(new)
                     && it.due_ms == new.due_ms
