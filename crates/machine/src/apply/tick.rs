@@ -139,11 +139,11 @@ fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, li
     let (until, mut released) = (next_timer.map_or(now, |next| next.min(now)), 0);
     while released < limit
         && !step.budget.ends_tick()
-        && let Some((timer, ticket)) = step.due.next_release(step.store, step.queues, until)?
+        && let Some((timer, ticket)) = &step.due.next_release(step.store, step.queues, until)?
     {
         if step.queues.live(timer.queue).is_none_or(|queue| storage_limits::blocks_release(step.meta, queue)) {
             step.due.cancel_releases(timer.queue);
-        } else if delay::release(step, timer, ticket)? {
+        } else if delay::release(step, *timer, ticket)? {
             step.budget.released_in_place += 1;
         } else {
             released += 1;

@@ -9,9 +9,9 @@ use crate::reply::Released;
 use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Schedules a message for a time in the future.
-pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: Ticket) {
-    step.due.insert(step.store, step.queues.modify(queue_id), position, ticket);
-    step.timers.arm_expiry(step.store, queue_id, position, ticket);
+pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: &Ticket) {
+    step.due.insert(step.store, step.queues.modify(queue_id), position, *ticket);
+    step.timers.arm_expiry(step.store, queue_id, position, *ticket);
 }
 
 /// Cancels the scheduled delivery of a message that is not yet due. The message's expiry timer is not cancelled.
@@ -34,11 +34,11 @@ pub fn must_follow_release(
 }
 
 /// Releases the first scheduled message of a live queue, which has become due. Returns whether that wrote no rows.
-pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) -> StoreResult<bool> {
+pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: &Ticket) -> StoreResult<bool> {
     let position = Position { due_at_ms: timer.at_ms, sequence: timer.sequence }.unranked(ticket.rank_offset);
     if ticket.is_expired(position.due_at_ms) {
-        unschedule(step, timer.queue, position, &ticket);
-        return removal::expire(step, timer.queue, position.sequence, &ticket).map(|()| false);
+        unschedule(step, timer.queue, position, ticket);
+        return removal::expire(step, timer.queue, position.sequence, ticket).map(|()| false);
     }
     step.applied.released.push(Released { queue: timer.queue, due_ms: timer.at_ms });
     // The first change to a queue in a log entry pays for writing its record, counts and leases.
@@ -48,13 +48,13 @@ pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) ->
     let must_wait = ticket.is_group_member() || queue.leases.is_successor(position.sequence);
     if !may_leave && !must_wait && queue.due.can_release_in_place(position) {
         let overflowed = queue.totals.overflowed;
-        step.due.release_in_place(queue, position, &ticket);
+        step.due.release_in_place(queue, position, ticket);
         dispatch::admit(step, timer.queue, position, ticket, Origin::ReleasedInPlace)?;
         return Ok(is_modified && step.queues[timer.queue].totals.overflowed == overflowed);
     }
-    unschedule(step, timer.queue, position, &ticket);
+    unschedule(step, timer.queue, position, ticket);
     if ticket.routes_due {
-        removal::end(step, timer.queue, position.sequence, &ticket, Removal::Routed)?;
+        removal::end(step, timer.queue, position.sequence, ticket, Removal::Routed)?;
     } else {
         dispatch::admit(step, timer.queue, position, ticket, Origin::Unindexed(None))?;
     }

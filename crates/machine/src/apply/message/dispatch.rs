@@ -25,16 +25,15 @@ pub fn admit(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
     position: Position,
-    ticket: Ticket,
+    ticket: &Ticket,
     origin: Origin,
 ) -> StoreResult<()> {
     let (is_in_place, message) = match origin {
         Origin::Unindexed(message) => (false, message),
         Origin::ReleasedInPlace => (true, None),
     };
-    if ticket.is_expired(step.clock.now_ms()) || ticket.zero_ttl && expires_on_arrival(&step.queues[queue_id], &ticket)
-    {
-        return removal::expire(step, queue_id, position.sequence, &ticket);
+    if ticket.is_expired(step.clock.now_ms()) || ticket.zero_ttl && expires_on_arrival(&step.queues[queue_id], ticket) {
+        return removal::expire(step, queue_id, position.sequence, ticket);
     }
     // Each new message allows one more to be trimmed, so that publishers cannot outpace a length limit.
     step.budget.trimmed = step.budget.trimmed.saturating_sub(1);
@@ -47,26 +46,26 @@ pub fn admit(
         if is_next
             && !queue.leases.is_successor(position.sequence)
             && step.ordering_groups(queue_id).is_free(ticket.group)?
-            && let Some(consumer) = step.queues.modify(queue_id).roster.pick(&ticket)
+            && let Some(consumer) = step.queues.modify(queue_id).roster.pick(ticket)
         {
             step.ordering_groups(queue_id).acquire(ticket.group, position.sequence)?;
-            deliver(step, queue_id, consumer, position, &ticket, message);
+            deliver(step, queue_id, consumer, position, ticket, message);
             return Ok(());
         }
-        ready::insert(step, queue_id, position, ticket)?;
+        ready::insert(step, queue_id, position, *ticket)?;
         return run_and_wake(step, queue_id);
     }
-    if is_next && let Some(consumer) = queue.roster.pick(&ticket) {
+    if is_next && let Some(consumer) = queue.roster.pick(ticket) {
         if is_in_place {
             queue.garbage.add_dispatched(ticket.priority, position);
         }
-        deliver(step, queue_id, consumer, position, &ticket, message);
+        deliver(step, queue_id, consumer, position, ticket, message);
         return Ok(());
     }
     if is_in_place {
-        queue.ready.insert_released(position, ticket);
+        queue.ready.insert_released(position, *ticket);
     } else {
-        queue.ready.insert(step.store, position, ticket);
+        queue.ready.insert(step.store, position, *ticket);
     }
     if queue.roster.has_available() || queue.settings().throttles() || queue.settings().trims_front() {
         return run_and_wake(step, queue_id);
@@ -128,7 +127,9 @@ pub fn catch_up(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
 /// Delivers up to `leases_max` messages. Messages that no consumer can accept are then subject to the length limit.
 fn run_up_to(step: &mut Step<'_, impl Store>, queue_id: u64, leases_max: usize) -> StoreResult<()> {
     for _ in 0..leases_max {
-        let Some((position, ticket)) = &take_next(step, queue_id, u64::MAX, Queue::consumer_demand)? else {
+        let next = take_next(step, queue_id, u64::MAX, Queue::consumer_demand);
+        let Ok(Some((position, ticket))) = &next else {
+            next?;
             return finish(step, queue_id);
         };
         let mismatch = || corrupt(Table::Turns, format!("a suspect of queue {queue_id} has an ordinary turn"));
@@ -160,6 +161,7 @@ fn finish(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
 ///
 /// Also removes a limited number of expired messages from the head of the queue. Any remaining expired messages are
 /// removed later by their expiry timers.
+#[inline(never)] // If it is inlined, the ticket is copied field by field.
 pub fn take_next(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,

@@ -290,14 +290,14 @@ fn place(
         // Clear `expires_at_ms`, because no expiry timer has been created for this message.
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Died(reason))?;
     } else if position.due_at_ms > now_ms || delay::must_follow_release(step, queue_id, position, &ticket)? {
-        delay::schedule(step, queue_id, position, ticket);
+        delay::schedule(step, queue_id, position, &ticket);
     } else if ticket.routes_due {
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Routed)?;
     } else {
         step.timers.arm_expiry(step.store, queue_id, position, ticket);
         // Pass the message record to the delivery code only if the body is stored inline. If the body is shared between
         // queues, the leader must read the message from the state store.
-        dispatch::admit(step, queue_id, position, ticket, Origin::Unindexed((row.shared_body == 0).then_some(row)))?;
+        dispatch::admit(step, queue_id, position, &ticket, Origin::Unindexed((row.shared_body == 0).then_some(row)))?;
     }
     Ok(())
 }

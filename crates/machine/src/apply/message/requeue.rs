@@ -128,7 +128,7 @@ fn put_back(
         message_records::relocate(step.store, queue_id, position, &mut ticket);
     }
     if delay_ms > 0 {
-        delay::schedule(step, queue_id, position, ticket);
+        delay::schedule(step, queue_id, position, &ticket);
         return Ok(());
     }
     step.timers.arm_expiry(step.store, queue_id, position, ticket);

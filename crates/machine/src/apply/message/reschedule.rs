@@ -61,7 +61,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     if ticket.is_expired(step.clock.now_ms()) {
         removal::expire(step, queue_id, to.sequence, &disarmed)?;
     } else if !is_due || awaits_release || delay::must_follow_release(step, queue_id, to, &ticket)? {
-        delay::schedule(step, queue_id, to, ticket);
+        delay::schedule(step, queue_id, to, &ticket);
     } else if ticket.routes_due {
         removal::end(step, queue_id, to.sequence, &disarmed, Removal::Routed)?;
     } else {
@@ -109,7 +109,7 @@ pub fn yield_to_successor(
             step.ordering_groups(queue_id).hand_over(ticket.group, sequence, successor)?;
         }
         if state == MessageState::Scheduled {
-            delay::schedule(step, queue_id, position, heir);
+            delay::schedule(step, queue_id, position, &heir);
         } else {
             step.timers.arm_expiry(step.store, queue_id, position, heir);
             ready::insert(step, queue_id, position, heir)?;
