@@ -344,6 +344,7 @@ impl Node {
             fatal_error = group.identity.fatal_error() => Err(ServerError::Identity(fatal_error)),
             served = client_servers => served.map(drop).map_err(ServerError::from),
             served = peer_server => served.map_err(ServerError::from),
+            failure = group.logs().failed() => Err(ServerError::Stopped(failure.to_string())),
             failure = group.stopped() => Err(ServerError::Stopped(failure)),
             Some(failure) = hosting.join_next() => Err(ServerError::Stopped(failure.unwrap_or_else(|panic| panic.to_string()))),
         }

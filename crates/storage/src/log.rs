@@ -193,6 +193,10 @@ impl GroupLogs for Log {
         self.options.corruption.clone()
     }
 
+    fn failed(&self) -> BoxFuture<'_, LogError> {
+        Box::pin(self.shared.queue.failed())
+    }
+
     fn used_bytes(&self) -> u64 {
         self.shared.engine.get_used_size() as u64
     }

@@ -271,6 +271,11 @@ impl GroupLogs for SimulatedLogs {
         self.cache_budget.clone()
     }
 
+    fn failed(&self) -> BoxFuture<'_, LogError> {
+        // A simulated log fails only in a write, which stops Raft.
+        Box::pin(std::future::pending())
+    }
+
     fn used_bytes(&self) -> u64 {
         let view = self.shared.view.lock();
         view.current.values().flat_map(|log| log.entries.values()).map(|entry| entry.payload().len() as u64).sum()

@@ -29,6 +29,10 @@ pub trait GroupLogs: Send + Sync + 'static {
     /// Returns the memory budget for caching decoded entries. Every call returns the same instance.
     fn cache_budget(&self) -> Arc<CacheBudget>;
 
+    /// Waits until the log stops accepting writes, and returns the error. This can happen without a write, while old
+    /// files are cleaned up. The log stays failed until it is opened again.
+    fn failed(&self) -> BoxFuture<'_, LogError>;
+
     /// Returns the total size of the log files that are in use, across all groups, in bytes.
     fn used_bytes(&self) -> u64;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use prometheus::IntGauge;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::entry::LogEntry;
 use super::error::LogError;
@@ -58,6 +58,7 @@ pub(super) struct Queue {
     changed: Condvar,
     length: IntGauge,
     idle_sync_after: Duration,
+    failed: Notify,
 }
 
 #[derive(Default)]
@@ -80,7 +81,7 @@ pub(super) struct WriteBatch {
 impl Queue {
     pub fn new(length: IntGauge, idle_sync_after: Option<Duration>) -> Self {
         let idle_sync_after = idle_sync_after.unwrap_or(Duration::MAX);
-        Self { state: Mutex::default(), changed: Condvar::new(), length, idle_sync_after }
+        Self { state: Mutex::default(), changed: Condvar::new(), length, idle_sync_after, failed: Notify::new() }
     }
 
     /// Enqueues a request and returns its sequence number. Requests are written in sequence order.
@@ -130,6 +131,7 @@ impl Queue {
     pub fn fail(&self, error: LogError) -> Vec<Request> {
         let mut state = self.state.lock();
         state.failed.get_or_insert(error);
+        self.failed.notify_waiters();
         state.awaited = 0;
         self.length.set(0);
         state.requests.drain(..).collect()
@@ -138,6 +140,17 @@ impl Queue {
     /// Returns the error that stopped the queue from accepting requests, if any.
     pub fn failure(&self) -> Option<LogError> {
         self.state.lock().failed.clone()
+    }
+
+    /// Waits until the queue stops accepting requests, and returns the error.
+    pub async fn failed(&self) -> LogError {
+        loop {
+            let notified = self.failed.notified();
+            if let Some(error) = self.failure() {
+                return error;
+            }
+            notified.await;
+        }
     }
 
     /// Signals the writer to exit once it has drained the queue.

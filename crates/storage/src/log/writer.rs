@@ -221,7 +221,7 @@ impl Cleaner {
 
 /// Fails all pending requests and rejects future ones.
 pub(super) fn fail(shared: &Shared, error: LogError, requests: Vec<Request>) {
-    tracing::error!(%error, "Raft log failure; rejecting writes until the node is restarted");
+    tracing::error!(%error, "the Raft log has failed");
     // Leak the engine, because its destructor syncs the last log file and panics if the sync fails.
     std::mem::forget(shared.engine.clone());
     let waiting = shared.queue.fail(error.clone());
@@ -244,9 +244,20 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
+    use futures::FutureExt as _;
     use futures::executor::block_on;
 
-    use crate::log::{GroupLogs, Log, LogEntry, LogOptions, Written};
+    use crate::log::{GroupLogs, Log, LogEntry, LogError, LogOptions, Written};
+
+    #[test]
+    fn a_failure_is_announced_without_a_write() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = Log::open(directory.path(), LogOptions::default()).unwrap();
+        let mut failed = log.failed();
+        assert!((&mut failed).now_or_never().is_none());
+        super::fail(&log.shared, LogError::failed("cleanup"), Vec::new());
+        assert!(matches!(block_on(failed), LogError::Failed(_)));
+    }
 
     #[test]
     fn only_an_append_that_overwrites_waits_for_cleaning() {
