@@ -45,6 +45,7 @@ use crate::raft::log_retention::LogRetention;
 use crate::raft::log_store::LogStore;
 use crate::raft::options::raft_config;
 use crate::raft::progress::Progress;
+use crate::raft::purges::Purges;
 pub use crate::raft::reads::Consistency;
 use crate::raft::reads::Reads;
 use crate::raft::state_machine::{DiskFullRetry, StateMachine};
@@ -97,6 +98,7 @@ struct Components {
     transfer: LeadershipTransfer,
     tzdb: TzdbUpdater,
     snapshots: Snapshots,
+    purges: Purges,
     recovery: Recovery,
     hibernation: Hibernation,
     bootstrap: Bootstrap,
@@ -201,9 +203,6 @@ impl Group {
             namespace_announcements: (!is_system).then(|| announcements.clone()),
         });
         let ReplicaStores { mut log, state, gate } = options.stores;
-        if options.raft.is_archived {
-            log.keep_from(0)?;
-        }
         let (reader, corruption) = (state.reader(), state.resources().corruption().clone());
         let (tasks, retention) = (TaskScope::default(), LogRetention::default());
         let disk_full = DiskFullRetry::new(tasks.clone());
@@ -252,6 +251,7 @@ impl Group {
         tasks.spawn(membership::complete_changes(raft.clone(), leadership.clone()));
 
         let reads = Reads::new(raft.clone());
+        let purges = Purges::new(raft.clone(), &options.raft);
         let view = MemberView::new(raft.clone(), leadership.clone(), timers.clone());
         let health = MemberHealth::new(
             raft.clone(),
@@ -280,7 +280,8 @@ impl Group {
                 identity.clone(),
             ),
             tzdb: TzdbUpdater::new(leadership.clone(), reads.clone(), proposer.clone()),
-            snapshots: Snapshots::new(raft.clone(), retention, disk_full),
+            snapshots: Snapshots::new(raft.clone(), purges.clone(), retention, disk_full),
+            purges,
             recovery: Recovery::new(
                 raft.clone(),
                 network.clone(),
@@ -375,6 +376,11 @@ impl Group {
     /// Returns the interface for on-demand snapshots.
     pub fn snapshots(&self) -> &Snapshots {
         &self.inner.snapshots
+    }
+
+    /// Returns the interface for purging the log.
+    pub fn purges(&self) -> &Purges {
+        &self.inner.purges
     }
 
     /// Returns the interface for catching up with the leader.

@@ -11,6 +11,7 @@ pub(crate) mod log_retention;
 pub mod log_store;
 pub mod options;
 pub mod progress;
+pub mod purges;
 pub mod reads;
 pub mod recovery_gate;
 pub mod state_machine;

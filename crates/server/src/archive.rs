@@ -34,28 +34,20 @@ use crate::namespaces::cluster_view::ClusterView;
 
 /// The time for which a last upload may delay a shutdown or the removal of a replica.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval between checks of the log size.
-const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This node's part in writing the archive. It does nothing unless `archive_url` is set. Cheap to clone.
 #[derive(Clone)]
 pub struct Archiver(Option<Arc<Context>>);
 
 impl Archiver {
-    /// Starts archiving the system group, without waiting for the store. `groups` returns the node's replicas.
-    pub fn start(
-        config: &Config,
-        cluster_view: &ClusterView,
-        groups: impl Fn() -> Vec<Group> + Send + 'static,
-        registry: &Registry,
-    ) -> Result<Archiver, ArchiveError> {
+    /// Starts archiving the system group, without waiting for the store.
+    pub fn start(config: &Config, cluster_view: &ClusterView, registry: &Registry) -> Result<Archiver, ArchiveError> {
         let system = cluster_view.system();
         let progress = Progress::register(system.clock.clone(), registry)?;
         let Some(url) = &config.archive_url else { return Ok(Archiver(None)) };
         let context = Arc::new(Context::new(url.parse()?, config, progress)?);
         system.spawn(session::run(context.clone(), cluster_view.clone()));
         system.spawn(session::expire(context.clone(), cluster_view.clone()));
-        system.spawn(bound_backlog(system.clone(), groups, config.archive_backlog_bytes_max));
         let archiver = Archiver(Some(context));
         archiver.follow(system, dwell_proto::DEFAULT_NAMESPACE, None);
         Ok(archiver)
@@ -100,23 +92,5 @@ async fn best_effort(upload: impl Future<Output = Result<(), ArchiveError>>) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "failed to archive the last log entries"),
         Err(_) => tracing::warn!("timed out archiving the last log entries"),
-    }
-}
-
-/// Deletes the entries that are kept only for the archive whenever the node's log exceeds `bytes_max`.
-async fn bound_backlog(system: Group, groups: impl Fn() -> Vec<Group>, bytes_max: u64) {
-    loop {
-        tokio::time::sleep(BACKLOG_INTERVAL).await;
-        if system.logs().used_bytes() <= bytes_max.max(system.logs().idle_bytes()) {
-            continue;
-        }
-        for group in groups().iter().filter(|group| group.log().has_deferred_purges()) {
-            let group_id = group.group_id;
-            tracing::warn!(group_id, "the log exceeds `archive_backlog_bytes_max`; purging unarchived entries");
-            let purged = group.log().force_purges(Duration::ZERO);
-            if let Err(error) = purged.and_then(|()| group.logs().clean(group_id).map_err(std::io::Error::from)) {
-                tracing::warn!(group_id, %error, "failed to purge the log");
-            }
-        }
     }
 }

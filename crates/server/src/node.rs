@@ -155,8 +155,7 @@ impl Node {
         let amqp_incoming = amqp_incoming.map(|incoming| connections.track(incoming, ClientProtocol::Amqp));
         let amqp = AmqpGateway::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
         let api = HttpApi::bind(&config, environment.api_transport.as_deref(), &registry).await?;
-        let archived = replicas.clone();
-        let archiver = Archiver::start(&config, &cluster_view, move || archived.groups(), &registry)?;
+        let archiver = Archiver::start(&config, &cluster_view, &registry)?;
         let traces = Traces::start(&config, &registry)?;
         let restorer = Restorer::start(
             cluster_view.clone(),
@@ -310,7 +309,8 @@ impl Node {
         group.spawn(push_supervisor::supervise(resources.clone(), replicas.clone(), router.clone()));
         group.spawn(hosting::maintain(hosting_context, config.clone()));
         let system = group.clone();
-        group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max).await });
+        let backlog_bytes_max = config.archive_url.as_ref().map_or(u64::MAX, |_| config.archive_backlog_bytes_max);
+        group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max, backlog_bytes_max).await });
         // The `JoinSet` aborts the replica manager's task when the node stops.
         let mut hosting = JoinSet::new();
         hosting.spawn(host.run());

@@ -1,4 +1,4 @@
-//! Reads committed entries for the archive, including those that Raft has purged but that are still on disk.
+//! Reads committed entries for the archive.
 
 use std::io;
 

@@ -46,9 +46,6 @@ pub enum ErasureError {
     /// The log failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The entries that await the archive could not be purged.
-    #[error("failed to purge the log: {0}")]
-    Purge(std::io::Error),
     /// The replica has stopped, or has not started.
     #[error("the replica has data on this node, but is not running")]
     Stopped,
@@ -68,7 +65,8 @@ pub async fn rewrite(group: Group) -> Result<(), ErasureError> {
     let (index, pending, mut files) = start.await.map_err(stopped)?;
     if blocking::in_place(|| files.recorded()) == Some(index) {
         // A crash can undo a purge.
-        return Ok(group.snapshots().purge_log(index).await?);
+        group.purges().request(index).await;
+        return Ok(());
     }
     let started = Instant::now();
     loop {
@@ -87,7 +85,8 @@ pub async fn rewrite(group: Group) -> Result<(), ErasureError> {
     // The snapshot that Raft knows may have been started before the rewrite ended.
     group.snapshots().renew_snapshot().await?;
     blocking::in_place(|| files.record(index))?;
-    Ok(group.snapshots().purge_log(index).await?)
+    group.purges().request(index).await;
+    Ok(())
 }
 
 /// Waits until the log entries and the files that [`rewrite`] has made obsolete are gone.
@@ -98,14 +97,14 @@ pub async fn release(group: Group, since: Instant, archive_deadline: Instant) ->
     let files = with_state(group.raft(), |state| state.store().erasure()).await.map_err(stopped)?;
     let index = blocking::in_place(|| files.recorded()).ok_or(FileErasureError::Replaced)?;
     while group.logs().extent(group.group_id)?.purged.is_none_or(|(purged, _)| purged < index) {
-        if since.elapsed() < ARCHIVE_TIMEOUT || !group.log().has_deferred_purges() {
-            group.snapshots().purge_log(index).await?;
+        if since.elapsed() < ARCHIVE_TIMEOUT || !group.purges().is_deferred() {
+            group.purges().request(index).await;
             pause(since, RELEASE_TIMEOUT, "the log to be purged").await?;
         } else if Instant::now() < archive_deadline {
             return Err(ErasureError::Waiting("the log to be archived"));
         } else {
             tracing::warn!(group_id = group.group_id, "purging unarchived entries to erase deleted data");
-            group.log().force_purges(Duration::ZERO).map_err(ErasureError::Purge)?;
+            group.purges().force().await;
         }
     }
     await_leftovers(&files, since).await

@@ -31,8 +31,17 @@ const PURGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PURGE_TARGET_DIVISOR: u64 = 4;
 /// While a follower is receiving a snapshot, the log may grow to this multiple of its size limit before it is purged.
 const RETENTION_FACTOR: u64 = 2;
-/// How long a purge waits for the archive while disk space is low. A reachable archive needs less, and gets no gap.
-const ARCHIVE_GRACE: Duration = Duration::from_secs(10);
+/// How far the archive may lag even if the log must shrink. An archive that keeps up lags less, and gets no gap.
+const ARCHIVE_GRACE: Duration = Duration::from_secs(5);
+
+/// What to do with the log entries that the archive lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unarchived {
+    /// They stay in the log, which may then be unable to shrink.
+    Keep,
+    /// They are purged if the archive is not keeping up. It gets a gap, unless another replica has them.
+    Purge,
+}
 
 /// An error that prevented some disk space from being reclaimed.
 #[derive(Debug, thiserror::Error)]
@@ -43,9 +52,6 @@ pub enum ReclaimError {
     /// A log operation failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Entries that were kept for the archive could not be deleted.
-    #[error("failed to purge the log: {0}")]
-    Purge(#[from] std::io::Error),
     /// A new snapshot could not be created.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -55,13 +61,12 @@ pub enum ReclaimError {
 /// would free little space is skipped.
 ///
 /// Call this repeatedly while disk space is low, because some work may be deferred to the next call.
-pub async fn reclaim(groups: &[Group]) -> Result<(), ReclaimError> {
+pub async fn reclaim(groups: &[Group], unarchived: Unarchived) -> Result<(), ReclaimError> {
     let mut outcome = Ok(());
     for group in groups {
-        outcome = outcome.and(group.log().force_purges(ARCHIVE_GRACE).map_err(ReclaimError::from));
         outcome = outcome.and(reclaim_state(group).await);
     }
-    outcome.and(shrink_log(groups, 0).await)
+    outcome.and(shrink_log(groups, 0, unarchived).await)
 }
 
 /// Helps a follower that has no disk space for the entries that it lacks. `group` must be the leader.
@@ -81,17 +86,21 @@ pub async fn shrink_for_follower(group: &Group) -> Result<(), ReclaimError> {
     reclaim_state(group).await?;
     group.snapshots().cover_applied(SNAPSHOT_TIMEOUT).await?;
     if snapshot_index > purged_index {
-        group.snapshots().purge_log(snapshot_index).await?;
+        group.purges().request(snapshot_index).await;
     }
     Ok(())
 }
 
-/// Keeps the node's shared Raft log below approximately `limit` bytes.
-pub async fn bound_log(system: &Group, groups: impl Fn() -> Vec<Group>, limit: u64) {
+/// Keeps the node's shared Raft log below approximately `limit` bytes. With entries that the archive lacks, it may grow
+/// to `backlog_bytes_max`.
+pub async fn bound_log(system: &Group, groups: impl Fn() -> Vec<Group>, limit: u64, backlog_bytes_max: u64) {
+    let limit = limit.min(backlog_bytes_max);
     loop {
         tokio::time::sleep(LOG_SIZE_INTERVAL).await;
-        if system.logs().used_bytes() > limit
-            && let Err(error) = shrink_log(&groups(), limit).await
+        let used = system.logs().used_bytes();
+        let unarchived = if used > backlog_bytes_max { Unarchived::Purge } else { Unarchived::Keep };
+        if used > limit
+            && let Err(error) = shrink_log(&groups(), limit, unarchived).await
         {
             tracing::warn!(%error, "failed to purge the oversized Raft log");
         }
@@ -100,7 +109,7 @@ pub async fn bound_log(system: &Group, groups: impl Fn() -> Vec<Group>, limit: u
 
 /// Purges the log if it is larger than `limit` bytes. Even an empty log uses some disk space, so `limit` is raised to
 /// at least that amount.
-async fn shrink_log(groups: &[Group], limit: u64) -> Result<(), ReclaimError> {
+async fn shrink_log(groups: &[Group], limit: u64, unarchived: Unarchived) -> Result<(), ReclaimError> {
     let Some((logs, group_id)) = groups.first().map(|group| (group.logs(), group.group_id)) else { return Ok(()) };
     let retained_up_to = limit.saturating_mul(RETENTION_FACTOR);
     let (used, limit) = (logs.used_bytes(), limit.max(logs.idle_bytes()));
@@ -109,8 +118,10 @@ async fn shrink_log(groups: &[Group], limit: u64) -> Result<(), ReclaimError> {
     }
     let (mut outcome, mut purging) = (Ok(()), Vec::new());
     for group in groups.iter().filter(|group| used > retained_up_to || !group.snapshots().retains_log()) {
+        let is_deferred = group.purges().is_deferred();
+        let is_forced = is_deferred && unarchived == Unarchived::Purge && group.purges().archive_lag() >= ARCHIVE_GRACE;
         // Another snapshot would free nothing while the previous purge waits for the archive.
-        if group.log().has_deferred_purges() {
+        if is_deferred && !is_forced {
             continue;
         }
         match purge_log(group, limit as f64 / used as f64).await {
@@ -118,16 +129,21 @@ async fn shrink_log(groups: &[Group], limit: u64) -> Result<(), ReclaimError> {
             // Record the error and continue, so that the logs of the other Raft groups are still purged.
             Err(error) => outcome = Err(error.into()),
         }
+        if is_forced {
+            tracing::warn!(group_id = group.group_id, used, "the log is too large; purging unarchived entries");
+            group.purges().force().await;
+        }
     }
     let until = Instant::now() + PURGE_TIMEOUT;
     for (group, purge_index) in purging {
-        while group.status().purged_index < purge_index && Instant::now() < until {
+        while group.status().purged_index < purge_index && !group.purges().is_deferred() && Instant::now() < until {
             tokio::time::sleep(PURGE_POLL_INTERVAL).await;
         }
     }
     logs.clean(group_id)?;
-    // Log files are deleted asynchronously.
-    while logs.used_bytes() > limit && Instant::now() < until {
+    // Log files are deleted asynchronously. If the archive holds them back, waiting would only delay the next decision.
+    let is_deferred = groups.iter().any(|group| group.purges().is_deferred());
+    while !is_deferred && logs.used_bytes() > limit && Instant::now() < until {
         tokio::time::sleep(PURGE_POLL_INTERVAL).await;
     }
     outcome
@@ -159,7 +175,7 @@ async fn purge_log(group: &Group, fraction: f64) -> Result<u64, SnapshotError> {
     }
     let purge_index = snapshot_index.saturating_sub(kept);
     if purge_index > purged_index {
-        group.snapshots().purge_log(purge_index).await?;
+        group.purges().request(purge_index).await;
     }
     Ok(purge_index)
 }

@@ -146,11 +146,11 @@ impl ReplicaScrub {
             return Ok(false);
         }
         let covered = self.group.snapshots().cover_applied(REPAIR_TIMEOUT).await?;
-        self.group.raft().trigger().purge_log(covered).await.map_err(|_| ScrubError::Stopped)?;
+        self.group.purges().request(covered).await;
+        self.group.purges().force().await;
         let wait = self.group.raft().wait(Some(REPAIR_TIMEOUT));
         let purged = wait.metrics(|metrics| metrics.purged.is_some_and(|purged| purged.index >= covered), "log purge");
         purged.await.map_err(|error| SnapshotError::Failed(error.to_string()))?;
-        self.group.log().force_purges(Duration::ZERO).map_err(|error| SnapshotError::Failed(error.to_string()))?;
         self.group.logs().clean(self.group.group_id)?;
         self.entries.start = covered + 1;
         Ok(true)

@@ -12,10 +12,7 @@
 //! - The committed position and purges are written lazily, with the next fsync. Losing either in a crash is harmless.
 //!   If the committed position is lost, the state machine replays fewer entries and catches up when it hears from the
 //!   leader. If a purge is lost, the entries that reappear are already covered by a snapshot.
-//! - If the log is archived, purged entries disappear for openraft at once, but stay on disk until they are in the
-//!   archive. After a restart they reappear, as if the purge had been lost.
 
-mod deferred_purges;
 mod entry_cache;
 mod shared_cache;
 pub mod status;
@@ -25,7 +22,6 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
-use std::time::Duration;
 
 use dwell_storage::corruption::CorruptPart;
 use dwell_storage::log::{Extent, GroupLogs, LogEntry, LogError, Written};
@@ -35,7 +31,6 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use self::deferred_purges::DeferredPurges;
 use self::shared_cache::SharedCache;
 use self::status::LogStatus;
 use super::codec;
@@ -71,7 +66,6 @@ struct Shared {
     /// Whether the log appears empty because [`LogStore::start_empty`] was called. While this is set, the old entries
     /// remain on disk and only votes are written.
     is_detached: bool,
-    deferred: DeferredPurges,
 }
 
 impl LogStore {
@@ -92,7 +86,6 @@ impl LogStore {
             purged,
             last,
             is_detached: false,
-            deferred: DeferredPurges::default(),
         };
         Ok(Self { log, group, shared: Arc::new(Mutex::new(shared)) })
     }
@@ -209,28 +202,6 @@ impl LogStore {
         let vote = self.log.get(self.group, KEY_VOTE)?;
         self.log.erase(self.group, Box::new(drop))?;
         vote.map_or(Ok(()), |vote| self.log.put_lazily(self.group, KEY_VOTE, vote))
-    }
-
-    /// Keeps the entries from `index` onward on disk even if Raft purges them, and deletes the purged ones before it.
-    pub fn keep_from(&self, index: u64) -> io::Result<()> {
-        let mut shared = self.shared.lock();
-        self.delete_through(shared.deferred.keep_from(index))
-    }
-
-    /// Deletes the entries that Raft purged at least `age` ago, regardless of [`Self::keep_from`].
-    pub fn force_purges(&self, age: Duration) -> io::Result<()> {
-        let mut shared = self.shared.lock();
-        self.delete_through(shared.deferred.take_older(age))
-    }
-
-    /// Returns whether [`Self::keep_from`] is keeping purged entries on disk.
-    pub fn has_deferred_purges(&self) -> bool {
-        !self.shared.lock().deferred.is_empty()
-    }
-
-    fn delete_through(&self, last: Option<LogId>) -> io::Result<()> {
-        let Some(last) = last else { return Ok(()) };
-        Ok(self.log.purge(self.group, last.index, codec::encode_log_id(&last))?)
     }
 
     /// Clears the entry cache. Subsequent reads are served from the underlying log.
@@ -453,8 +424,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let mut shared = self.shared.lock();
         if !shared.is_detached {
-            let last_index = shared.last.or(shared.purged).map(|last| last.index);
-            self.delete_through(shared.deferred.purge(log_id, last_index))?;
+            self.log.purge(self.group, log_id.index, codec::encode_log_id(&log_id))?;
         }
         if shared.purged.is_some_and(|purged| log_id.index <= purged.index) {
             return Ok(());

@@ -32,7 +32,7 @@ pub struct RaftOptions {
     pub snapshot_stall_timeout: Duration,
     /// The rate limit for sending a namespace's snapshot. Snapshots of the system group are not rate limited.
     pub move_bytes_per_second: u64,
-    /// Whether purged entries stay on disk until an archiver [releases](super::log_store::LogStore::keep_from) them.
+    /// Whether entries stay in the log until an archiver [releases](super::purges::Purges::keep_from) them.
     pub is_archived: bool,
 }
 
@@ -93,7 +93,8 @@ pub fn raft_config(options: &RaftOptions) -> Result<Config, ConfigError> {
         // that it must reapply those writes before serving requests.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_log_entries),
-        max_in_snapshot_log_to_keep: options.snapshot_log_entries_kept,
+        // See `super::purges`.
+        max_in_snapshot_log_to_keep: if options.is_archived { u64::MAX } else { options.snapshot_log_entries_kept },
         // There is no need to batch purges. A purge is cheap, because it only writes a marker to the log. It also
         // covers many entries already, because it only runs after a snapshot.
         purge_batch_size: 1,

@@ -7,6 +7,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::raft::handle::{Raft, with_state};
 use crate::raft::log_retention::LogRetention;
+use crate::raft::purges::Purges;
 use crate::raft::state_machine::DiskFullRetry;
 use crate::types::LogId;
 
@@ -45,16 +46,17 @@ pub enum SnapshotError {
     Stopped(String),
 }
 
-/// A handle for creating replica snapshots on demand and purging the log entries that they cover.
+/// A handle for creating replica snapshots on demand.
 pub struct Snapshots {
     raft: Raft,
+    purges: Purges,
     retention: LogRetention,
     disk_full: DiskFullRetry,
 }
 
 impl Snapshots {
-    pub(crate) fn new(raft: Raft, retention: LogRetention, disk_full: DiskFullRetry) -> Self {
-        Self { raft, retention, disk_full }
+    pub(crate) fn new(raft: Raft, purges: Purges, retention: LogRetention, disk_full: DiskFullRetry) -> Self {
+        Self { raft, purges, retention, disk_full }
     }
 
     /// Creates a snapshot of all applied log entries, and returns the index of the last entry that it covers.
@@ -132,11 +134,6 @@ impl Snapshots {
         self.retention.is_retained()
     }
 
-    /// Starts purging the log up to `index`. The purged entries must already be covered by a snapshot.
-    pub(crate) async fn purge_log(&self, index: u64) -> Result<(), SnapshotError> {
-        self.raft.trigger().purge_log(index).await.map_err(stopped)
-    }
-
     /// Ensures that new members receive a snapshot instead of replaying the whole log, unless the log is short.
     ///
     /// A snapshot is usually much smaller than the log, which still contains consumed messages. Snapshot transfers are
@@ -150,7 +147,8 @@ impl Snapshots {
         self.cover_applied(timeout).await?;
         // It is enough to purge the start of the log. A member with an empty log can then catch up only from a
         // snapshot.
-        self.purge_log(1).await
+        self.purges.request(1).await;
+        Ok(())
     }
 }
 

@@ -201,7 +201,7 @@ impl Uploader {
     /// entries or cannot reach the store.
     async fn follow(&mut self, archive: &Archive) -> Result<(), ArchiveError> {
         let archived = self.context.progress.index(self.group.group_id);
-        self.group.log().keep_from(archived.map_or(0, |index| index + 1))?;
+        self.group.purges().keep_from(archived.map_or(0, |index| index + 1)).await;
         if self.is_archived() {
             self.stall = None;
             return Ok(());
@@ -239,7 +239,7 @@ impl Uploader {
             }
             let Some(head) = self.head else { return Ok(None) };
             let archived = head.position.index;
-            self.group.log().keep_from(archived + 1)?;
+            group.purges().keep_from(archived + 1).await;
             if archived >= through {
                 return Ok(Some(archived));
             }
@@ -252,7 +252,7 @@ impl Uploader {
                 };
                 // Whatever was confirmed before an entry was proposed precedes it in the log.
                 context.progress.record(group_id, head.position.index, time_ms);
-                group.log().keep_from(head.position.index + 1)?;
+                group.purges().keep_from(head.position.index + 1).await;
                 self.head = Some(head);
             }
             if let Some(head) = self.head {
@@ -305,7 +305,7 @@ impl Uploader {
 async fn pause(group: &Group, end: Instant) {
     while Instant::now() < end {
         tokio::time::sleep_until(end.min(Instant::now() + PURGE_CHECK_INTERVAL)).await;
-        if group.log().has_deferred_purges() {
+        if group.purges().is_deferred() {
             return;
         }
     }

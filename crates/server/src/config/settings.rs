@@ -151,8 +151,8 @@ settings! {
     archive_interval_ms: u64 = 2000, limits = 100..=HOUR_MS;
     /// How far back the archive can restore. Data that is needed only for earlier times is deleted.
     archive_retention_ms: u64 = 604_800_000, limits = 1000..=3650 * 24 * HOUR_MS;
-    /// The size up to which the node's Raft log grows to keep entries that are not archived yet. Beyond it, or if disk
-    /// space is low, they are purged as usual, and the archive has a gap.
+    /// The size up to which the node's Raft log grows to keep entries that are not archived yet. Beyond it, or once
+    /// the log takes about a third of the space that is available to it, they are purged, and the archive has a gap.
     archive_backlog_bytes_max: u64 = 8 << 30, limits = MIB..=TIB;
     /// The PEM file with the TLS certificate presented to clients, followed by any intermediate certificates. Setting
     /// it enables TLS for clients and requires `client_tls_key_file`. See docs/operations/tls.md.

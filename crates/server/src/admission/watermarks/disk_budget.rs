@@ -1,6 +1,6 @@
 //! The division of a disk's free space. As the free space shrinks, a node takes these steps in order:
 //!
-//! 1. It reclaims the space of deleted data.
+//! 1. It reclaims the space of deleted data. If the log is large, it also gives up entries that the archive lacks.
 //! 2. It rejects publishes. It still has the configured watermark free, in addition to its reserve.
 //! 3. Its disk is *critically low*. It refuses the entries that can commit without it, and slows routing.
 //!    Halfway to the next step, it is *nearly full* and routing stops.
@@ -26,6 +26,8 @@ pub(super) struct DiskBudget {
     pub compaction_bytes: u64,
     /// The growth of the log before any file is reused.
     pub log_bytes: u64,
+    /// The size of the log beyond that of an idle log. Cleaning up old files can copy all of it before any is deleted.
+    pub log_excess_bytes: u64,
     /// The publishes that were admitted but are not committed yet.
     pub in_flight_bytes: u64,
 }
@@ -33,7 +35,8 @@ pub(super) struct DiskBudget {
 impl DiskBudget {
     /// Returns the space that the node needs for the data that it has already accepted.
     pub fn reserve_bytes(&self) -> u64 {
-        self.unflushed_bytes + self.compaction_bytes + self.log_bytes + COPIES_PER_ENTRY * self.in_flight_bytes
+        let log_bytes = self.log_bytes + self.log_excess_bytes;
+        self.unflushed_bytes + self.compaction_bytes + log_bytes + COPIES_PER_ENTRY * self.in_flight_bytes
     }
 
     /// Returns the free space above the level at which publishes are rejected.
@@ -43,7 +46,13 @@ impl DiskBudget {
 
     /// Returns whether to reclaim space. This starts before publishes are rejected.
     pub fn needs_reclaim(&self) -> bool {
-        self.headroom_bytes() < self.watermark_bytes / 4 + self.reserve_bytes() / 2
+        self.headroom_bytes() < self.watermark_bytes / 4 + self.reserve_bytes() / 2 || self.needs_shorter_log()
+    }
+
+    /// Returns whether the log must shrink even if the archive lacks its entries. Each byte that it grows takes two of
+    /// the headroom, so it can still grow by half before publishes are rejected.
+    pub fn needs_shorter_log(&self) -> bool {
+        self.log_excess_bytes > 0 && self.headroom_bytes() < self.log_excess_bytes + self.watermark_bytes / 4
     }
 
     /// Returns whether to reject publishes. `was_exhausted` adds hysteresis, to prevent flapping.
@@ -103,6 +112,22 @@ mod tests {
         assert_eq!([16, 4].map(|free_mib| with_free(free_mib).replication_room(true).small_bytes), [12 << 20, 0]);
         assert!(with_free(1649).is_exhausted(true) && !with_free(1650).is_exhausted(true));
         assert!(with_free(1599).compaction_room_bytes() > 1000 << 20, "compaction must fit at the watermark");
+    }
+
+    #[test]
+    fn a_growing_log_is_shortened_well_before_publishes_are_rejected_and_can_always_be_copied() {
+        let with_log = |mebibytes: u64| DiskBudget {
+            free_bytes: (4000 - mebibytes) << 20,
+            watermark_bytes: 400 << 20,
+            log_excess_bytes: mebibytes << 20,
+            ..DiskBudget::default()
+        };
+        let first = |is_reached: fn(DiskBudget) -> bool| (0..4000).find(|size| is_reached(with_log(*size))).unwrap();
+        assert_eq!(first(|budget| budget.needs_reclaim()), 1167);
+        assert_eq!(first(|budget| budget.needs_shorter_log()), 1167);
+        assert_eq!(first(|budget| budget.is_exhausted(false)), 1801);
+        assert_eq!(first(|budget| budget.free_bytes < budget.log_excess_bytes), 2001);
+        assert!(!with_free(100).needs_shorter_log(), "a short log frees nothing");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dwell_consensus::group::Group;
-use dwell_consensus::maintenance::reclaim::{reclaim, shrink_for_follower};
+use dwell_consensus::maintenance::reclaim::{Unarchived, reclaim, shrink_for_follower};
 use dwell_consensus::runtime::blocking;
 use dwell_storage::data_directory::{DataDirectory, Space};
 use dwell_storage::state::{CompactionPlan, StateError, StateResources};
@@ -63,12 +63,14 @@ impl Disk {
 
     /// Completes `budget` with the claims of the stores, and records it.
     pub fn update(&self, budget: DiskBudget, state: &StateResources, system: &Group) -> DiskBudget {
+        let (used_bytes, idle_bytes) = (system.logs().used_bytes(), system.logs().idle_bytes());
         // The scan also counts the log files that await reuse.
-        let log_bytes = system.logs().used_bytes().max(self.taken.lock().log_bytes);
+        let log_bytes = used_bytes.max(self.taken.lock().log_bytes);
         let budget = DiskBudget {
             unflushed_bytes: state.unflushed_bytes(),
             compaction_bytes: self.compaction_bytes.load(Ordering::Relaxed),
-            log_bytes: system.logs().idle_bytes().saturating_sub(log_bytes),
+            log_bytes: idle_bytes.saturating_sub(log_bytes),
+            log_excess_bytes: used_bytes.saturating_sub(idle_bytes),
             ..budget
         };
         *self.budget.lock() = Some(budget);
@@ -126,8 +128,10 @@ impl Disk {
     pub async fn reclaim_when_low(&self, groups: impl Fn() -> Vec<Group>) {
         let mut warned_at: Option<Instant> = None;
         loop {
+            let needs_shorter_log = self.budget.lock().is_some_and(|budget| budget.needs_shorter_log());
+            let unarchived = if needs_shorter_log { Unarchived::Purge } else { Unarchived::Keep };
             if self.is_reclaiming()
-                && let Err(error) = reclaim(&groups()).await
+                && let Err(error) = reclaim(&groups(), unarchived).await
                 && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
             {
                 warned_at = Some(Instant::now());
