@@ -34,8 +34,8 @@ pub struct Head {
     pub base: Position,
     /// The uncompressed size of the newest base.
     pub base_bytes: u64,
-    /// When the newest base was committed, according to the store's clock.
-    pub base_written: SystemTime,
+    /// The cluster time at the newest base.
+    pub base_time_ms: u64,
     /// The stored size of the segments after the newest base.
     pub log_bytes: u64,
     /// The number of segments after the newest base.
@@ -87,7 +87,7 @@ impl Archive {
     /// Returns the end of a group's archive, or `None` if it has no base. This takes several requests.
     pub async fn head(&self, group_id: u64) -> Result<Option<Head>> {
         let history = History::list_end(&self.objects, group_id).await?;
-        let Some((&base_index, listed)) = history.bases.last_key_value() else { return Ok(None) };
+        let Some((&base_index, _)) = history.bases.last_key_value() else { return Ok(None) };
         let newest = history.base(base_index).await?;
         let base = &newest.base;
         let (mut end, mut time_ms, mut corrupt_index) = (None, 0, None);
@@ -123,7 +123,7 @@ impl Archive {
             is_rewound: history::rewound_to(&self.objects, group_id, base_index).await?.is_some(),
             base: base.position,
             base_bytes: base.size_bytes(),
-            base_written: listed.written,
+            base_time_ms: base.time_ms,
             log_bytes: listed_bytes + segments::detached_bytes_after(&self.objects, group_id, base_index).await?,
             segments: segments.len() as u64,
         }))

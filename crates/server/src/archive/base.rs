@@ -22,10 +22,11 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVALS: u32 = 30;
 
 /// Returns whether the log after the newest base is too long, is too old or steps back in time. The allowed length
-/// grows with the base, so that bases take a bounded share of the work.
-pub fn is_due(head: &Head, age_max: Duration) -> bool {
+/// grows with the base, so that bases take a bounded share of the work. `now_ms` is cluster time, which one
+/// node's wrong clock does not affect.
+pub fn is_due(head: &Head, now_ms: u64, age_max: Duration) -> bool {
     let replay_bytes = head.log_bytes + head.segments * SEGMENT_COST_BYTES;
-    let is_old = head.base_written.elapsed().is_ok_and(|age| age >= age_max);
+    let is_old = Duration::from_millis(now_ms.saturating_sub(head.base_time_ms)) >= age_max;
     let is_long = replay_bytes > REPLAY_BYTES_MIN.max(2 * head.base_bytes);
     head.position.index > head.base.index && (is_long || is_old || head.is_rewound)
 }
@@ -82,14 +83,12 @@ pub async fn renew(context: Arc<Context>, archive: Arc<Archive>, group: Group, n
 
 #[cfg(test)]
 mod tests {
-    use std::time::SystemTime;
-
     use super::*;
 
     #[test]
     fn a_base_is_renewed_if_the_log_after_it_is_long_or_old() {
         let (at, day) = (|index| Position { term: 1, node_id: 1, index }, Duration::from_secs(86_400));
-        let base_written = SystemTime::now() - day;
+        let is_due = |head: &Head, age_max| is_due(head, 50 + 86_400_000, age_max);
         let head = Head {
             position: at(9),
             corrupt_index: None,
@@ -97,7 +96,7 @@ mod tests {
             is_rewound: false,
             base: at(5),
             base_bytes: 100,
-            base_written,
+            base_time_ms: 50,
             log_bytes: 1000,
             segments: 1,
         };

@@ -130,8 +130,8 @@ impl Uploader {
         if archived == Some(index) {
             self.stall = None;
             self.context.progress.record(self.group.group_id, index, Some(time_ms));
-            if self.renewal.is_empty() && self.head.is_some_and(|head| base::is_due(&head, self.context.base_age_max()))
-            {
+            let is_due = |head| base::is_due(&head, time_ms, self.context.base_age_max());
+            if self.renewal.is_empty() && self.head.is_some_and(is_due) {
                 let (context, group) = (self.context.clone(), self.group.clone());
                 self.renewal.spawn(base::renew(context, archive.clone(), group, namespace.to_owned()));
             }
