@@ -343,6 +343,10 @@ impl Group {
         &self.inner.raft
     }
 
+    pub(crate) fn network(&self) -> &PeerNetwork {
+        &self.inner.network
+    }
+
     /// Returns a handle for reading from the replicated state machine.
     pub fn reads(&self) -> &Reads {
         &self.inner.reads

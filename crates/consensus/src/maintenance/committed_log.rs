@@ -4,10 +4,10 @@ use std::io;
 
 use bytes::Bytes;
 use dwell_machine::{Batch, Stamp};
-use dwell_storage::log::LogEntry;
 use openraft::EntryPayload;
 
 use crate::group::Group;
+use crate::peer::fetch_entries;
 use crate::raft::codec::{decode_entry, decode_log_id};
 use crate::raft::handle::with_state;
 use crate::types::LogId;
@@ -55,20 +55,24 @@ pub async fn confirmed(group: &Group) -> Option<(u64, u64)> {
     Some((time_ms, group.reads().confirmed_index().await.ok()?))
 }
 
-/// Reads about `bytes_max` of the entries after index `after`, up to the applied index `through`. Returns `None` if
-/// this replica lacks the first of them. Works on a stopped replica too.
+/// Reads about `bytes_max` of the entries after index `after`, up to the applied index `through`. A leader fetches those
+/// that it lacks from other replicas. Returns `None` if the first entry is unavailable. Works on a stopped replica too.
 pub async fn read(group: &Group, after: u64, through: u64, bytes_max: usize) -> io::Result<Option<CommittedEntries>> {
-    // A log that a snapshot is about to replace can hold entries that were never committed.
-    if group.recovery().gate().is_recovering() || group.logs().extent(group.group_id)?.last < Some(through) {
+    if group.recovery().gate().is_recovering() {
         return Ok(None);
     }
-    // Reporting corruption would discard the node's log. The scrubber repairs applied entries at a lower cost.
-    let entries = group.logs().read_unreported(group.group_id, after + 1..through + 1, bytes_max).await?;
-    let last = match (entries.first(), entries.last()) {
-        (Some(first), Some(last)) if first.index() == after + 1 => decode_entry(last.payload().clone())?.log_id,
-        _ => return Ok(None),
-    };
-    CommittedEntries::new(entries.into_iter().map(LogEntry::into_payload).collect(), last).map(Some)
+    let mut entries = group.log().read_applied(after, through, bytes_max).await?;
+    let leads = group.leadership.borrow().is_local;
+    if entries.is_empty() && leads {
+        entries = fetch_entries(group.raft(), group.network(), after, through, bytes_max).await;
+    }
+    let Some(last) = entries.last() else { return Ok(None) };
+    let last = decode_entry(last.clone())?.log_id;
+    if last.index != after + entries.len() as u64 {
+        let count = entries.len();
+        return Err(io::Error::other(format!("the {count} log entries after {after} end with entry {}", last.index)));
+    }
+    CommittedEntries::new(entries, last).map(Some)
 }
 
 fn stamp_of(entry: &Bytes) -> io::Result<Option<(u64, Stamp)>> {

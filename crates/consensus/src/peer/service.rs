@@ -15,7 +15,7 @@ use super::convert::{
     vote_request_from_wire, vote_response_to_wire,
 };
 use super::groups::{PeerGroup, PeerGroups};
-use super::{log_position, replication, snapshot_transfer};
+use super::{log_position, log_reads, replication, snapshot_transfer};
 use crate::identity::Purpose;
 use crate::raft::timers::TimerMode;
 
@@ -115,6 +115,15 @@ impl RaftService for PeerService {
     ) -> Result<Response<wire::PositionResponse>, Status> {
         let group = self.groups.route(request.into_inner().route.as_ref(), Purpose::Other)?;
         Ok(Response::new(log_position::answer(&group).await?))
+    }
+
+    async fn read_log(
+        &self,
+        request: Request<wire::ReadLogRequest>,
+    ) -> Result<Response<wire::ReadLogResponse>, Status> {
+        let request = request.into_inner();
+        let group = self.groups.route(request.route.as_ref(), Purpose::Other)?;
+        Ok(Response::new(log_reads::answer(&group, request).await?))
     }
 
     async fn announce(

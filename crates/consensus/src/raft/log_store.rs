@@ -23,6 +23,7 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dwell_storage::corruption::CorruptPart;
 use dwell_storage::log::{Extent, GroupLogs, LogEntry, LogError, Written};
 use futures::{Stream, TryStreamExt, stream};
@@ -121,6 +122,20 @@ impl LogStore {
                 futures::executor::block_on(self.log.read_unreported(self.group, index..index + 1, 1)).ok()?;
             Some(codec::decode_entry(entries.pop()?.into_payload()).ok()?.log_id)
         })
+    }
+
+    /// Reads about `bytes_max` of the encoded entries after index `after`, up to the applied index `through`. Returns
+    /// nothing if the log lacks the first of them. Like [`Self::applied_log_id`], it does not report corruption.
+    pub(crate) async fn read_applied(&self, after: u64, through: u64, bytes_max: usize) -> io::Result<Vec<Bytes>> {
+        // A log that a snapshot is about to replace can hold entries that were never committed.
+        if after >= through || self.log.extent(self.group)?.last < Some(through) {
+            return Ok(Vec::new());
+        }
+        let entries = self.log.read_unreported(self.group, after + 1..through + 1, bytes_max).await?;
+        if entries.first().is_none_or(|first| first.index() != after + 1) {
+            return Ok(Vec::new());
+        }
+        Ok(entries.into_iter().map(LogEntry::into_payload).collect())
     }
 
     /// Makes the log appear empty without modifying the disk. The stored vote remains visible.

@@ -25,7 +25,7 @@ pub struct Receipt {
 
 type Pending = PendingSegment<Option<OwnedSemaphorePermit>, Receipt>;
 
-/// Yields the segments after `head`, up to the applied index `through` or the first entry that this replica lacks.
+/// Yields the segments after `head`, up to the applied index `through` or the first unavailable entry.
 pub fn read<'a>(
     context: &'a Context,
     archive: &'a Archive,

@@ -24,7 +24,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 const PURGE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of intervals without progress after which a follower looks at the archive itself.
 const FOLLOWER_INTERVALS: u32 = 3;
-/// The number of intervals for which a leader waits for other replicas to upload the entries that it lacks.
+/// The number of intervals for which a leader waits for an unreachable replica that may have the entries that it lacks.
 const GAP_INTERVALS: u32 = 2 * FOLLOWER_INTERVALS + 2;
 
 /// The archiving state of one replica.
@@ -197,8 +197,8 @@ impl Uploader {
         Ok(())
     }
 
-    /// Releases the archived entries for purging. Uploads only if the archive stalls, because the leader lacks the
-    /// entries or cannot reach the store.
+    /// Releases the archived entries for purging. Uploads only if the archive stalls, because there is no leader
+    /// or it cannot reach the store.
     async fn follow(&mut self, archive: &Archive) -> Result<(), ArchiveError> {
         let archived = self.context.progress.index(self.group.group_id);
         self.group.purges().keep_from(archived.map_or(0, |index| index + 1)).await;
@@ -229,8 +229,8 @@ impl Uploader {
         Ok(())
     }
 
-    /// Uploads the log up to the applied index `through`. Returns the archived index, which is lower if this replica
-    /// lacks the next entry, or `None` if the group has no base.
+    /// Uploads the log up to the applied index `through`. Returns the archived index, which is lower if the next
+    /// entry is unavailable, or `None` if the group has no base.
     async fn upload(&mut self, archive: &Archive, through: u64) -> Result<Option<u64>, ArchiveError> {
         let (context, group, group_id) = (self.context.clone(), self.group.clone(), self.group.group_id);
         loop {
