@@ -180,7 +180,7 @@ impl Transfer<'_> {
         Ok(Base {
             group_id: begin.group_id,
             namespace: name.to_owned(),
-            position: Position { term: begin.term, node_id: begin.leader_id, index: begin.index },
+            position: Position { term: begin.term, node_id: begin.leader_id, index: begin.index, hash: 0 },
             time_ms: u64::try_from(begin.time_ms).unwrap_or(0),
             chunks,
         })

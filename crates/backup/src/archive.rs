@@ -139,7 +139,7 @@ impl Archive {
     /// Yields [`Error::Diverged`] if another writer's segment contradicts one of these.
     ///
     /// # Panics
-    /// Panics if a segment is empty, or if its entries do not match its indexes.
+    /// Panics if a segment is empty, or if its entries or hashes do not match its indexes.
     pub fn append_all<'a, P: Send + 'a, T: Send + 'a, E: From<Error> + Send + 'a>(
         &'a self,
         group_id: u64,
@@ -162,6 +162,9 @@ impl Archive {
 
     /// Completes the upload of a base. With `after_gap`, the log restarts at the base's position, and no segment may be
     /// appended there until this call has succeeded.
+    ///
+    /// # Errors
+    /// Fails with [`Error::Diverged`] if the archive has another history at that position.
     pub async fn commit_base(&self, writer: ChunkWriter, base: Base, after_gap: bool) -> Result<()> {
         let (group_id, position) = (base.group_id, base.position);
         let status = if after_gap { self.statuses().await?.remove(&group_id) } else { None };
@@ -169,6 +172,9 @@ impl Archive {
         // A base would keep an emptied location from being claimed again.
         self.check_claim().await?;
         let name = names::base(group_id, position.index);
+        if History::list_end(&self.objects, group_id).await?.contradicts(position).await? {
+            return Err(self.objects.diverged(&name));
+        }
         let before_gap = status.filter(|status| status.index < position.index);
         let stored = self.objects.create(&name, ArchivedBase { base, after_gap, before_gap }).await?;
         if stored.base.position != position {

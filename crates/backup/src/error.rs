@@ -129,8 +129,8 @@ pub enum Error {
         /// The repository's URL or path.
         location: String,
     },
-    /// Two logs have different entries at the same index, for example after a forced recovery.
-    #[error("{object} belongs to a different history of the log")]
+    /// Two logs have different entries at the same index, because a cluster was copied or rolled back.
+    #[error("{object} belongs to a different history of the log, from a cluster that was copied or rolled back")]
     Diverged {
         /// The object's URL or path.
         object: String,

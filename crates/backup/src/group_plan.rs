@@ -133,7 +133,7 @@ impl Cursor {
     pub fn advance(&mut self, mut segment: Segment) -> Result<Vec<Bytes>> {
         let position = self.position;
         let skipped = position.index.checked_sub(segment.previous.index).ok_or_else(|| self.missing())?;
-        if [segment.previous, segment.last].iter().any(|end| end.index == position.index && *end != position) {
+        if segment.contradicts(position) {
             return Err(self.objects.diverged(&names::segment(self.group_id, segment.previous.index + 1)));
         }
         if segment.last.index <= position.index {

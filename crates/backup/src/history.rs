@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, future};
 
 use crate::error::{Error, Result};
 use crate::objects::{Listed, Objects, intact};
-use crate::records::{ArchivedBase, GroupStatus, NodeStatus, Segment};
+use crate::records::{ArchivedBase, GroupStatus, NodeStatus, Position, Segment};
 use crate::{names, segments};
 
 pub(crate) type Statuses = BTreeMap<u64, GroupStatus>;
@@ -149,6 +149,12 @@ impl History {
 
     pub async fn segment(&self, first_index: u64) -> Result<Segment> {
         read_segment(self.objects.clone(), self.group_id, first_index).await
+    }
+
+    /// Returns whether the log has another history at the index of `position`.
+    pub async fn contradicts(&self, position: Position) -> Result<bool> {
+        let Some((first_index, _)) = self.segments.range(..=position.index).next_back() else { return Ok(false) };
+        Ok(intact(self.segment(*first_index).await)?.is_some_and(|segment| segment.contradicts(position)))
     }
 
     /// Returns the first indexes of the segments that may have entries after the index `after`, up to `last`.

@@ -53,9 +53,10 @@ pub fn detached(group_id: u64) -> String {
     format!("{}/detached", group(group_id))
 }
 
-/// Returns a name that sorts by `last_index`, which decides when the segment expires.
-pub fn detached_segment(group_id: u64, first_index: u64, last_index: u64) -> String {
-    format!("{}/{last_index:020}-{first_index:020}", detached(group_id))
+/// Returns a name that sorts by `last_index`, which decides when the segment expires. With `last_hash`, a cluster
+/// whose history has forked cannot take a name that the archive's own history needs.
+pub fn detached_segment(group_id: u64, first_index: u64, last_index: u64, last_hash: u64) -> String {
+    format!("{}/{last_index:020}-{first_index:020}-{last_hash:016x}", detached(group_id))
 }
 
 pub fn rewinds(group_id: u64) -> String {

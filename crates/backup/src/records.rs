@@ -5,7 +5,7 @@ use bytes::Bytes;
 /// The Raft group of the namespace `default`, which has the catalog of the other namespaces.
 pub(crate) const DEFAULT_GROUP: u64 = 1;
 
-/// The ID of a log entry.
+/// A log entry, identified together with its history.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Position {
     /// The term in which the entry was proposed.
@@ -17,6 +17,10 @@ pub struct Position {
     /// The entry's index in the log.
     #[prost(uint64, tag = "3")]
     pub index: u64,
+    /// The hash of the log up to and including the entry. Two copies of a cluster agree on the other fields even after
+    /// their histories have forked. It is 0 in a backup, which no log continues.
+    #[prost(fixed64, tag = "4")]
+    pub hash: u64,
 }
 
 /// A reference to one part of a base.
@@ -104,12 +108,24 @@ pub struct Segment {
     /// The encoded entries. There is at least one, except in the stored reference to a detached segment.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub entries: Vec<Bytes>,
+    /// The [hash](Position::hash) at each entry. A base can lie at any of them.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub hashes: Vec<u64>,
 }
 
 impl Segment {
     /// Returns whether the segment has one entry for each index that it spans.
     pub(crate) fn is_complete(&self) -> bool {
         !self.entries.is_empty() && self.last.index.checked_sub(self.previous.index) == Some(self.entries.len() as u64)
+    }
+
+    /// Returns whether the segment spans the index of `position`, but has another history there.
+    pub(crate) fn contradicts(&self, position: Position) -> bool {
+        if let Some(end) = [self.previous, self.last].into_iter().find(|end| end.index == position.index) {
+            return end != position;
+        }
+        let offset = position.index.checked_sub(self.previous.index + 1);
+        offset.and_then(|offset| self.hashes.get(offset as usize)).is_some_and(|hash| *hash != position.hash)
     }
 }
 

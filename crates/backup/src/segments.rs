@@ -41,6 +41,7 @@ pub(crate) fn append<'a, P: Send + 'a, T: Send + 'a, E: From<Error> + Send + 'a>
         async move {
             let PendingSegment { mut segment, permit, receipt } = pending?;
             assert!(segment.is_complete(), "a segment must have one entry per index");
+            assert_eq!(segment.hashes.len(), segment.entries.len(), "a segment must have one hash per entry");
             let (previous, last) = (segment.previous, segment.last);
             if let Some(predecessor) = predecessor {
                 segment = create(objects, &detached_name(group_id, &segment), segment).await?;
@@ -63,10 +64,10 @@ pub(crate) fn append<'a, P: Send + 'a, T: Send + 'a, E: From<Error> + Send + 'a>
 async fn create(objects: &Objects, name: &str, segment: Segment) -> Result<Segment> {
     let (previous, last) = (segment.previous, segment.last);
     let stored = objects.create(name, segment).await?;
-    if stored.previous != previous || (stored.last.index == last.index && stored.last != last) {
+    if stored.previous != previous || stored.contradicts(last) {
         return Err(objects.diverged(name));
     }
-    Ok(Segment { entries: Vec::new(), ..stored })
+    Ok(Segment { entries: Vec::new(), hashes: Vec::new(), ..stored })
 }
 
 /// Reads the segment that has `name` in the log, with its entries.
@@ -83,7 +84,7 @@ pub(crate) async fn read(objects: &Objects, group_id: u64, name: &str) -> Result
 
 /// Lists the detached segments that end at or before `index`, whether or not the log refers to them.
 pub(crate) async fn detached_through(objects: &Objects, group_id: u64, index: u64) -> Result<Vec<Listed>> {
-    let end = names::detached_segment(group_id, u64::MAX, index);
+    let end = names::detached_segment(group_id, u64::MAX, index, u64::MAX);
     let mut listed = objects.list(&names::detached(group_id)).await?;
     listed.retain(|object| object.name <= end);
     Ok(listed)
@@ -91,11 +92,11 @@ pub(crate) async fn detached_through(objects: &Objects, group_id: u64, index: u6
 
 /// Returns the stored size of the detached segments that end after `index`.
 pub(crate) async fn detached_bytes_after(objects: &Objects, group_id: u64, index: u64) -> Result<u64> {
-    let start = names::detached_segment(group_id, u64::MAX, index);
+    let start = names::detached_segment(group_id, u64::MAX, index, u64::MAX);
     let listed = objects.list_after(&names::detached(group_id), Some(start)).await?;
     Ok(listed.iter().map(|object| object.size_bytes).sum())
 }
 
 fn detached_name(group_id: u64, segment: &Segment) -> String {
-    names::detached_segment(group_id, segment.previous.index + 1, segment.last.index)
+    names::detached_segment(group_id, segment.previous.index + 1, segment.last.index, segment.last.hash)
 }

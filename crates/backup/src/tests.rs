@@ -35,7 +35,7 @@ fn any_chunk(_: &Bytes) -> std::result::Result<(), std::convert::Infallible> {
 }
 
 fn at(index: u64) -> Position {
-    Position { term: 1, node_id: 1, index }
+    Position { term: 1, node_id: 1, index, hash: index }
 }
 
 /// Uploads a base. In these tests, the time of an entry is ten times its index.

@@ -107,7 +107,7 @@ impl Verified {
     ) -> Result<Option<Error>> {
         let (objects, group_id) = (&history.objects, history.group_id);
         let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None::<ArchivedBase>);
-        let (mut damaged_gaps, mut in_gap) = (Vec::new(), None);
+        let (mut damaged_gaps, mut in_gap, mut positions) = (Vec::new(), None, BTreeMap::new());
         for index in history.bases.keys().rev() {
             let archived = history.base(*index).await?;
             self.count(archived.encoded_len());
@@ -118,6 +118,7 @@ impl Verified {
                 in_gap = Some(damage);
             }
             used.extend(chunks::used_by(&names::group(group_id), &archived.base));
+            positions.insert(*index, archived.base.position);
             if archived.after_gap {
                 restarts.insert(*index, archived.base.position);
             }
@@ -148,6 +149,10 @@ impl Verified {
                 && *index > cursor.position.index
             {
                 cursor.position = *restart;
+            }
+            let mut spanned = positions.range(segment.previous.index + 1..=segment.last.index);
+            if let Some((index, _)) = spanned.find(|(_, position)| segment.contradicts(**position)) {
+                return Err(objects.diverged(&names::base(group_id, *index)));
             }
             cursor.advance(segment)?;
         }

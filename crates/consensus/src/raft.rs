@@ -7,6 +7,7 @@ pub mod handle;
 pub(crate) mod leader_history;
 pub mod leader_lease;
 pub mod leadership;
+pub mod log_hash;
 pub(crate) mod log_retention;
 pub mod log_store;
 pub mod options;

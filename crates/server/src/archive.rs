@@ -2,24 +2,28 @@
 //!
 //! - [`uploader`] runs for each replica. The leader uploads, and a follower steps in if the leader cannot.
 //! - [`session`] runs for the node. It claims the archive, exchanges progress with other nodes and applies retention.
+//! - [`history`] runs for the node. It decides whether the archive continues with this cluster or with a copy of it.
 //!
 //! # Correctness
 //!
 //! Only applied entries are uploaded, and segments are never overwritten, so concurrent writers cannot fork the
-//! archive. A recovery point is read from the clock before a majority confirms the leader's applied index, and is
+//! archive. A replica extends the log only after it has found the hash of its end in its own history. A recovery point is read from the clock before a majority confirms the leader's applied index, and is
 //! published after the log up to that index is archived.
 
 mod error;
+mod position;
 mod progress;
 mod context;
 mod base;
 mod segments;
 mod uploader;
+mod history;
 mod session;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Group;
 use dwell_proto::v1;
 use futures::future::join_all;
@@ -41,13 +45,20 @@ pub struct Archiver(Option<Arc<Context>>);
 
 impl Archiver {
     /// Starts archiving the system group, without waiting for the store.
-    pub fn start(config: &Config, cluster_view: &ClusterView, registry: &Registry) -> Result<Archiver, ArchiveError> {
+    pub fn start(
+        config: &Config,
+        cluster_view: &ClusterView,
+        catalog: &CatalogSync,
+        registry: &Registry,
+    ) -> Result<Archiver, ArchiveError> {
         let system = cluster_view.system();
         let progress = Progress::register(system.clock.clone(), registry)?;
         let Some(url) = &config.archive_url else { return Ok(Archiver(None)) };
         let context = Arc::new(Context::new(url.parse()?, config, progress)?);
         system.spawn(session::run(context.clone(), cluster_view.clone()));
         system.spawn(session::expire(context.clone(), cluster_view.clone()));
+        system.spawn(history::establish_ownership(context.clone(), system.clone(), catalog.clone()));
+        system.spawn(history::record_forks(context.clone(), catalog.clone()));
         let archiver = Archiver(Some(context));
         archiver.follow(system, dwell_proto::DEFAULT_NAMESPACE, None);
         Ok(archiver)
@@ -73,7 +84,8 @@ impl Archiver {
         let flushes: Vec<_> = groups.iter().map(|it| Uploader::new(context.clone(), it.clone()).flush()).collect();
         best_effort(async {
             let outcomes = join_all(flushes).await;
-            if let Some(archive) = context.archive() {
+            let owned = context.owned.borrow().clone();
+            if let Some(archive) = owned {
                 archive.write_status(context.node_id, context.progress.statuses()).await?;
             }
             outcomes.into_iter().collect::<Result<(), ArchiveError>>()

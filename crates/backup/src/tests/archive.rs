@@ -1,3 +1,4 @@
+mod forks;
 mod format;
 mod uploads;
 
@@ -9,7 +10,7 @@ const CLAIM: Claim = Claim { cluster_id: 7, token: 1 };
 
 fn segment(first: u64, last: u64) -> Segment {
     let entries = (first..=last).map(|index| index.to_string().into()).collect();
-    Segment { previous: at(first - 1), last: at(last), time_ms: last * 10, entries }
+    Segment { previous: at(first - 1), last: at(last), time_ms: last * 10, entries, hashes: (first..=last).collect() }
 }
 
 /// Appends segments to group 1, and returns the last index of each, or `None` if it was not appended.
@@ -109,16 +110,6 @@ async fn the_progress_of_a_restore_has_a_total() {
     assert_eq!(progress.entries(&plan).try_concat().await.unwrap().len(), 6);
     let expected = [2, 4, 6].map(|read| format!("namespace default: read {read} of 6 log entries"));
     assert_eq!(lines.try_iter().collect::<Vec<_>>(), expected);
-}
-
-#[tokio::test]
-async fn racing_writers_cannot_fork_the_log() {
-    let (repository, archive, _) = archived().await;
-    assert_eq!(archive.append(1, segment(6, 9)).await.unwrap(), None);
-    let forked = |first| Segment { previous: Position { term: 2, ..at(first - 1) }, ..segment(first, 9) };
-    assert!(matches!(archive.append(1, forked(6)).await, Err(Error::Diverged { .. })));
-    archive.append(1, forked(8)).await.unwrap();
-    assert!(matches!(restore(&repository, Target::Latest).await, Err(Error::Diverged { .. })));
 }
 
 #[tokio::test]

@@ -122,7 +122,7 @@ impl ClusterMonitor {
             return;
         }
         let command =
-            Command::Identify(Identify { cluster_id: offered, holders: new, format: adopted, incarnation: 0 });
+            Command::Identify(Identify { cluster_id: offered, holders: new, format: adopted, ..Identify::default() });
         match self.proposer.submit(command, Batching::Linger).await.wait().await {
             Ok(_) => self.announcements.record_applied(adopted),
             Err(error) => tracing::debug!(%error, "failed to commit the cluster ID, data holders or command format"),

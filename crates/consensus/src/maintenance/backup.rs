@@ -13,8 +13,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::group::Group;
-use crate::raft::codec::{CodecError, decode_applied, encode_applied, log_id_of};
+use crate::raft::codec::{CodecError, encode_applied, log_id_of};
 use crate::raft::error::NotReached;
+use crate::raft::log_hash::HashedLogId;
 use crate::types::{NodeAddress, NodeId, StoredMembership};
 
 /// How long an export waits for its reader. It must end eventually, because it keeps deleted rows on disk.
@@ -59,12 +60,8 @@ pub enum BackupError {
 /// A running export of a group's rows at one log position. It buffers two chunks, and ends when it is dropped.
 #[derive(Debug)]
 pub struct Export {
-    /// The index of the last entry that the rows reflect.
-    pub index: u64,
-    /// The term of that entry.
-    pub term: u64,
-    /// The node that proposed that entry.
-    pub leader_id: NodeId,
+    /// The last entry that the rows reflect.
+    pub last: HashedLogId,
     /// The cluster time of the last command that the rows reflect, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The encoded log position and membership.
@@ -127,9 +124,8 @@ pub async fn export(group: &Group, index: u64, timeout: Duration) -> Result<Expo
     let Ok(ExportStart { applied, meta }) = start.await else {
         return Err(worker.await.ok().and_then(Result::err).unwrap_or(BackupError::Stopped));
     };
-    let last = decode_applied(applied.clone())?.last_log_id.unwrap_or_else(|| log_id_of(0, 0, 0));
-    let (term, leader_id, time_ms) = (last.leader_id.term, last.leader_id.node_id, read_time_ms(&meta)?);
-    Ok(Export { index: last.index, term, leader_id, time_ms, applied, chunks, worker: Some(worker) })
+    let (last, time_ms) = (HashedLogId::of_applied(&applied)?, read_time_ms(&meta)?);
+    Ok(Export { last, time_ms, applied, chunks, worker: Some(worker) })
 }
 
 /// Sends the log position to `begun` and the rows to `chunks`. Blocks until it is done or `stopped` closes.
@@ -163,6 +159,7 @@ fn send_chunks(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::codec::decode_applied;
 
     #[test]
     fn a_restored_group_starts_in_term_0_with_its_own_members() {

@@ -8,12 +8,16 @@ use openraft::EntryPayload;
 
 use crate::group::Group;
 use crate::peer::fetch_entries;
-use crate::raft::codec::{decode_entry, decode_log_id};
-use crate::raft::handle::with_state;
+use crate::raft::codec::decode_entry;
+use crate::raft::leader_history::LeaderHistory;
+use crate::raft::log_hash::{self, HashedLogId};
+use crate::runtime::blocking;
 use crate::types::LogId;
 
 /// The largest step back in time that is attributed to the clocks of two leaders, and not to a change of cluster time.
 const SKEW_MS_MAX: u64 = 1000;
+/// The amount of log that a comparison of histories reads at a time.
+const COMPARE_BYTES_MAX: usize = 512 << 10;
 
 /// Consecutive committed entries.
 pub struct CommittedEntries {
@@ -34,6 +38,16 @@ impl CommittedEntries {
             _ => all().collect::<io::Result<Vec<_>>>()?,
         };
         Ok(CommittedEntries { entries, last, stamps })
+    }
+
+    /// Returns the [hash](log_hash) of the log at each entry. `before` is its hash before the first one.
+    pub fn hashes(&self, before: u64) -> io::Result<Vec<u64>> {
+        let (mut hash, mut hashes) = (before, Vec::with_capacity(self.entries.len()));
+        for entry in &self.entries {
+            hash = log_hash::extend(hash, &decode_entry(entry.clone())?);
+            hashes.push(hash);
+        }
+        Ok(hashes)
     }
 
     /// Returns the timestamp of the last entry that has one.
@@ -82,21 +96,36 @@ fn stamp_of(entry: &Bytes) -> io::Result<Option<(u64, Stamp)>> {
     Ok(Some((entry.log_id.index, stamp)))
 }
 
-/// Returns whether the applied entries are known to belong to another history than the committed entry `entry`.
-pub async fn contradicts(group: &Group, entry: LogId) -> io::Result<bool> {
-    if let Ok(contradicts) = with_state(group.raft(), move |state| state.contradicts(entry)).await {
-        return Ok(contradicts);
+/// Returns whether `other` is among the entries that this replica has applied, or `None` if it cannot tell: it has not
+/// applied that index yet, or the entries after it are unavailable. Works on a stopped replica too.
+///
+/// This reads the log from `other` to the last applied entry. If `known`, an earlier entry of this replica's history,
+/// is nearer, it reads from there instead.
+pub async fn has_applied(group: &Group, other: HashedLogId, known: Option<HashedLogId>) -> io::Result<Option<bool>> {
+    let record = blocking::in_place(|| group.reader.applied())?.unwrap_or_default();
+    if LeaderHistory::decode(&record)?.is_compatible(other.log_id) == Some(false) {
+        return Ok(Some(false));
     }
-    // The replica has stopped, so only its log is left.
-    if group.progress().last_applied().is_none_or(|applied| applied.index < entry.index) {
-        return Ok(false);
+    let applied = HashedLogId::of_applied(&record)?;
+    let Some(distance) = applied.log_id.index.checked_sub(other.log_id.index) else { return Ok(None) };
+    if let Some(known) = known
+        && other.log_id.index.checked_sub(known.log_id.index).is_some_and(|shorter| shorter < distance)
+        && let Some(is_linked) = is_linked(group, known, other).await?
+    {
+        return Ok(Some(is_linked));
     }
-    let mut stored = group.logs().read_unreported(group.group_id, entry.index..entry.index + 1, 1).await?;
-    Ok(match (stored.pop(), group.logs().extent(group.group_id)?.purged) {
-        (Some(stored), _) => decode_entry(stored.into_payload())?.log_id != entry,
-        (None, Some((index, purged))) => index == entry.index && decode_log_id(purged)? != entry,
-        (None, None) => false,
-    })
+    is_linked(group, other, applied).await
+}
+
+/// Returns whether this group's entries lead from `start` to `end`, or `None` if they are unavailable.
+async fn is_linked(group: &Group, start: HashedLogId, end: HashedLogId) -> io::Result<Option<bool>> {
+    let (mut index, mut hash) = (start.log_id.index, start.hash);
+    while index < end.log_id.index {
+        let Some(read) = read(group, index, end.log_id.index, COMPARE_BYTES_MAX).await? else { return Ok(None) };
+        index = read.last.index;
+        hash = read.hashes(hash)?.pop().unwrap_or(hash);
+    }
+    Ok(Some(hash == end.hash))
 }
 
 #[cfg(test)]

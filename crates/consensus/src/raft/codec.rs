@@ -194,7 +194,7 @@ pub(crate) fn share_encoding(entry: Entry) -> Result<(Entry, Bytes), CodecError>
 
 /// Returns the CRC-32 of an entry's payload, kind and log ID. The payload is not hashed again, because the proposer has
 /// already computed its checksum.
-fn entry_checksum(entry: &Entry) -> u32 {
+pub(super) fn entry_checksum(entry: &Entry) -> u32 {
     let (kind, payload) = match &entry.payload {
         EntryPayload::Blank => (0, 0),
         EntryPayload::Normal(proposal) => (1, proposal.crc32()),
@@ -260,6 +260,24 @@ pub(crate) fn encode_leader_history(first_entries: &[LogId]) -> Vec<u8> {
 /// of each leader's first log entry. Returns an empty list if the record has no history.
 pub(crate) fn decode_leader_history(applied: Bytes) -> Result<Vec<LogId>, CodecError> {
     unversioned::<LeaderHistoryRecord>(applied)?.first_entries.iter().map(log_id).collect()
+}
+
+/// The [hash](super::log_hash) of the applied log. It is appended to an encoded [`AppliedRecord`] too.
+#[derive(Clone, PartialEq, prost::Message)]
+struct LogHashRecord {
+    #[prost(fixed64, tag = "11")]
+    hash: u64,
+}
+
+/// Appends the hash of the applied log to a record produced by [`encode_applied`].
+pub(crate) fn with_log_hash(applied: &[u8], hash: u64) -> Bytes {
+    [applied, &prost::Message::encode_to_vec(&LogHashRecord { hash })].concat().into()
+}
+
+/// Decodes the hash that [`with_log_hash`] added to a record. Returns 0 if the record was written during a restore or
+/// salvage operation.
+pub(crate) fn decode_log_hash(applied: Bytes) -> Result<u64, CodecError> {
+    Ok(unversioned::<LogHashRecord>(applied)?.hash)
 }
 
 /// Decodes the last applied log ID and the membership from a record written by [`encode_applied`].

@@ -42,9 +42,10 @@ use openraft::{EntryPayload, LogIdOptionExt as _, OptionalSend, RaftLogReader as
 use prometheus::Registry;
 
 use self::snapshot_builder::{SnapshotOfState, applied_meta, snapshot_meta};
-use super::codec::{Owner, encode_applied, with_owner};
+use super::codec::{Owner, encode_applied, with_log_hash, with_owner};
 use super::error::DigestError;
 use super::leader_history::LeaderHistory;
+use super::log_hash::{self, HashedLogId};
 use super::log_retention::LogRetention;
 use super::log_store::LogStore;
 use crate::identity::ClusterIdentity;
@@ -84,6 +85,8 @@ pub struct StateMachine {
     membership: StoredMembership,
     /// A record of which leader wrote each range of applied entries.
     history: LeaderHistory,
+    /// The [hash](log_hash) of the applied entries.
+    log_hash: u64,
     observer: Arc<dyn ApplyObserver>,
     metrics: StateMachineMetrics,
     digests: Digests,
@@ -107,7 +110,8 @@ impl StateMachine {
         let digests = Digests::register(registry).map_err(io::Error::other)?;
         store.resources().register_metrics(registry).map_err(io::Error::other)?;
         let SnapshotMeta { last_log_id, last_membership } = applied_meta(store.applied()?)?;
-        let history = LeaderHistory::decode(&store.applied()?.unwrap_or_default())?;
+        let record = store.applied()?.unwrap_or_default();
+        let (history, log_hash) = (LeaderHistory::decode(&record)?, HashedLogId::of_applied(&record)?.hash);
         let machine = Machine::open_supporting(&store, store.resources().newest_format()).map_err(io::Error::other)?;
         if let Some(snapshot) = store.current_snapshot() {
             metrics.set_snapshot_bytes(snapshot.length());
@@ -119,6 +123,7 @@ impl StateMachine {
             last_applied: last_log_id,
             membership: last_membership,
             history,
+            log_hash,
             observer,
             metrics,
             digests,
@@ -257,6 +262,7 @@ impl StateMachine {
         let mut last_applied = self.last_applied;
         let mut membership = self.membership.clone();
         for (entry, responder) in chunk.entries {
+            self.log_hash = log_hash::extend(self.log_hash, &entry);
             let replies = match entry.payload {
                 EntryPayload::Blank => Replies::new(),
                 EntryPayload::Membership(members) => {
@@ -274,7 +280,8 @@ impl StateMachine {
             last_applied = Some(entry.log_id);
             outcome.answers.extend(responder.map(|responder| (responder, replies)));
         }
-        let mut record = self.history.append_to(&encode_applied(last_applied.as_ref(), &membership));
+        let record = self.history.append_to(&encode_applied(last_applied.as_ref(), &membership));
+        let mut record = with_log_hash(&record, self.log_hash);
         if let Some((cluster, group_id)) = &self.owner {
             record = with_owner(&record, Owner { cluster_id: cluster.id(), group_id: *group_id });
         }
@@ -302,6 +309,7 @@ impl StateMachine {
             Machine::open_supporting(&self.store, self.store.resources().newest_format()).map_err(io::Error::other)?;
         self.last_applied = meta.last_log_id;
         self.history = LeaderHistory::decode(snapshot.applied())?;
+        self.log_hash = HashedLogId::of_applied(snapshot.applied())?.hash;
         self.membership = meta.last_membership.clone();
         Ok(())
     }

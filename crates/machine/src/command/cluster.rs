@@ -16,6 +16,9 @@ pub struct Identify {
     /// The [incarnation](crate::Machine::incarnation) to assign, or 0 to assign none. Ignored if there is one.
     #[prost(fixed64, tag = "4")]
     pub incarnation: u64,
+    /// The [archive whose history has forked](crate::Machine::forked_archive) from the cluster's, or 0 to change nothing.
+    #[prost(fixed64, tag = "5")]
+    pub forked_archive: u64,
 }
 
 /// A command that advances every ID counter, such as that of message sequence numbers, to a value derived from the

@@ -129,7 +129,7 @@ mod tests {
             cluster_id: 7,
             holders: vec![1, 2, 3],
             format: COMMAND_FORMAT,
-            incarnation: 0,
+            ..Identify::default()
         });
         machine.apply(&mut store, 99, vec![identify]).unwrap();
         let before: MetaRecord = decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
@@ -146,7 +146,7 @@ mod tests {
             .apply(
                 &mut store,
                 1,
-                vec![Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0, incarnation: 0 })],
+                vec![Command::Identify(Identify { cluster_id: 7, holders: vec![1], ..Identify::default() })],
             )
             .unwrap();
         assert_eq!((machine.cluster_id(), machine.holders()), (Some(8), &[1, 4, 5][..]));

@@ -75,6 +75,11 @@ impl Machine {
         Some(self.state.meta.row().incarnation).filter(|incarnation| *incarnation != 0)
     }
 
+    /// Returns the ID of the last archive in which the cluster found a history other than its own. It must not write there.
+    pub fn forked_archive(&self) -> Option<u64> {
+        Some(self.state.meta.row().forked_archive).filter(|archive_id| *archive_id != 0)
+    }
+
     /// Returns the sorted IDs of the nodes that hold or have held the cluster's data.
     pub fn holders(&self) -> &[u64] {
         &self.state.meta.row().holders

@@ -52,6 +52,9 @@ pub(crate) struct MetaRecord {
     /// The cluster's [incarnation](crate::Machine::incarnation), or 0 if none has been assigned yet.
     #[prost(fixed64, tag = "110")]
     pub incarnation: u64,
+    /// The [archive whose history has forked](crate::Machine::forked_archive) from the cluster's, or 0 if there is none.
+    #[prost(fixed64, tag = "120")]
+    pub forked_archive: u64,
     /// The IDs of all nodes that have ever stored the cluster's data, in ascending order.
     #[prost(uint64, repeated, tag = "13")]
     pub holders: Vec<u64>,

@@ -209,6 +209,9 @@ impl Meta {
         if meta.incarnation == 0 {
             meta.incarnation = command.incarnation;
         }
+        if command.forked_archive != 0 {
+            meta.forked_archive = command.forked_archive;
+        }
         for holder in &command.holders {
             if let Err(place) = meta.holders.binary_search(holder)
                 && meta.holders.len() < HOLDERS_MAX

@@ -9,7 +9,7 @@ pub const START_MS: u64 = 1_800_000_000_000;
 /// Checks a scenario against its golden files. The recorded log entries must decode to `log`, and applying them must
 /// reproduce the recorded store contents.
 pub fn check_log(scenario: &str, mut log: Vec<(u64, Vec<Command>)>) {
-    let identify = Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0, incarnation: 0 });
+    let identify = Command::Identify(Identify { cluster_id: 7, holders: vec![1], ..Identify::default() });
     log.insert(0, (START_MS, vec![Command::DetachAll(DetachAll {}), identify]));
 
     let encode = || log.iter().map(|(at_ms, commands)| hex(&Batch::encode(*at_ms, commands.clone())) + "\n").collect();

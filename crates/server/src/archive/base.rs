@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_backup::{Archive, Base, ChunkWriter, Head, Position};
+use dwell_backup::{Archive, Base, ChunkWriter, Head};
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::backup::export;
 use dwell_consensus::maintenance::committed_log;
+use dwell_consensus::raft::log_hash::HashedLogId;
 
 use super::context::Context;
 use super::error::ArchiveError;
+use super::position;
 use super::progress::Task;
 
 /// The amount of log that is always acceptable to replay.
@@ -40,7 +42,7 @@ pub async fn upload(archive: &Archive, group: &Group, namespace: &str) -> Result
         chunks.push(writer.add(chunk).await?);
     }
     let (group_id, time_ms) = (group.group_id, rows.time_ms);
-    let position = Position { term: rows.term, node_id: rows.leader_id, index: rows.index };
+    let position = position::from_log(rows.last);
     Ok((writer, Base { group_id, namespace: namespace.to_owned(), position, time_ms, chunks }))
 }
 
@@ -55,8 +57,7 @@ pub async fn commit_creation(
     // Entry 0 is the membership, and entry 1 opens the first term. An entry without a time has no commands.
     let first = committed_log::read(group, 0, 1, 1).await?;
     let Some(first) = first.filter(|first| first.time_ms().is_none()) else { return Ok(false) };
-    let leader = first.last.leader_id;
-    let position = Position { term: leader.term, node_id: leader.node_id, index: first.last.index };
+    let position = position::from_log(HashedLogId { log_id: first.last, hash: first.hashes(0)?[0] });
     let base =
         Base { group_id: group.group_id, namespace: namespace.to_owned(), position, time_ms, chunks: Vec::new() };
     Ok(archive.commit_creation(base).await?)
@@ -83,11 +84,13 @@ pub async fn renew(context: Arc<Context>, archive: Arc<Archive>, group: Group, n
 
 #[cfg(test)]
 mod tests {
+    use dwell_backup::Position;
+
     use super::*;
 
     #[test]
     fn a_base_is_renewed_if_the_log_after_it_is_long_or_old() {
-        let (at, day) = (|index| Position { term: 1, node_id: 1, index }, Duration::from_secs(86_400));
+        let (at, day) = (|index| Position { term: 1, node_id: 1, index, hash: 0 }, Duration::from_secs(86_400));
         let is_due = |head: &Head, age_max| is_due(head, 50 + 86_400_000, age_max);
         let head = Head {
             position: at(9),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_backup::{Archive, Key, Location};
-use dwell_consensus::types::NodeId;
+use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeId};
 use tokio::sync::{Semaphore, watch};
 
 use super::error::ArchiveError;
@@ -27,8 +27,12 @@ pub struct Context {
     pub interval: Duration,
     pub retention: Duration,
     pub progress: Progress,
-    /// The archive, while this cluster is known to own it.
+    /// The archive, while it has this cluster's claim. A copy of the cluster has the same claim.
     pub claimed: watch::Sender<Option<Arc<Archive>>>,
+    /// The claimed archive, once it is known to continue with this cluster's [history](super::history).
+    pub owned: watch::Sender<Option<Arc<Archive>>>,
+    /// The ID of the last archive in which this node has found another history.
+    pub forked: watch::Sender<Option<u64>>,
     pub upload_bytes: Arc<Semaphore>,
     pub first_bases: Semaphore,
     /// Separate from `first_bases`, so that a new namespace does not wait for the renewal of a large one.
@@ -45,14 +49,42 @@ impl Context {
             retention: Duration::from_millis(config.archive_retention_ms),
             progress,
             claimed: watch::Sender::new(None),
+            owned: watch::Sender::new(None),
+            forked: watch::Sender::new(None),
             upload_bytes: Arc::new(Semaphore::new(UPLOAD_BYTES_MAX)),
             first_bases: Semaphore::new(FIRST_BASES_MAX),
             renewals: Semaphore::new(1),
         })
     }
 
-    pub fn archive(&self) -> Option<Arc<Archive>> {
-        self.claimed.borrow().clone()
+    /// Subscribes to the archive to which a group's log may be written.
+    pub fn archive_for(&self, group_id: GroupId) -> watch::Receiver<Option<Arc<Archive>>> {
+        if group_id == DEFAULT_GROUP { self.claimed.subscribe() } else { self.owned.subscribe() }
+    }
+
+    /// Marks `archive` as owned, unless it has been released meanwhile.
+    pub fn own(&self, archive: &Arc<Archive>) {
+        // The borrow delays a concurrent release, which then clears both.
+        let claimed = self.claimed.borrow();
+        if claimed.as_ref().is_some_and(|claimed| Arc::ptr_eq(claimed, archive)) {
+            self.owned.send_replace(Some(archive.clone()));
+        }
+    }
+
+    /// Stops all writing until the archive is claimed again.
+    pub fn release(&self) {
+        for archive in [&self.claimed, &self.owned] {
+            archive.send_if_modified(|archive| archive.take().is_some());
+        }
+    }
+
+    /// Stops all writing to an archive that holds another history, and returns the error to report.
+    pub fn fork(&self, archive: &Archive) -> ArchiveError {
+        self.forked.send_if_modified(|forked| forked.replace(archive.id()) != Some(archive.id()));
+        self.release();
+        // The statuses describe the other history, and must not pass for this cluster's recovery point.
+        self.progress.retain(|_| false);
+        ArchiveError::Forked { location: self.location.to_string() }
     }
 
     /// Returns the age at which the base of a changed namespace is renewed.

@@ -8,16 +8,15 @@ pub enum ArchiveError {
     /// The repository is unreachable, damaged or in use by another cluster.
     #[error(transparent)]
     Repository(#[from] dwell_backup::Error),
-    /// The archive holds entries that the cluster has lost.
+    /// The archive holds entries that the cluster does not have.
     #[error(
-        "entry {index} of Raft group {group_id} is in the archive but not in this cluster, which has lost writes; \
-         restore from the archive, or set `archive_url` to an empty location"
+        "the history in the archive at {location} has forked from this cluster's, so this cluster is not archived: it \
+         has lost writes, or a copy of it writes there; restore from the archive, or set `archive_url` to an empty \
+         location"
     )]
-    Diverged {
-        /// The Raft group.
-        group_id: u64,
-        /// The index of the last archived entry.
-        index: u64,
+    Forked {
+        /// The repository's URL or path.
+        location: String,
     },
     /// The Raft log is unreadable.
     #[error("failed to read the Raft log: {0}")]

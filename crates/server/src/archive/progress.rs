@@ -18,6 +18,7 @@ use super::error::ArchiveError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
     Session,
+    Ownership,
     Log(GroupId),
     Base(GroupId),
     Retention,

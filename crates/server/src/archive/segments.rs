@@ -1,15 +1,17 @@
 //! Cuts a replica's committed log into segments, within the node's upload limit.
 
 use bytes::Bytes;
-use dwell_backup::{Archive, Head, PendingSegment, Position, Segment};
+use dwell_backup::{Archive, Head, PendingSegment, Segment};
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::committed_log;
+use dwell_consensus::raft::log_hash::HashedLogId;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::context::Context;
 use super::error::ArchiveError;
+use super::position;
 
 /// The size limit of a segment, unless its only entry is larger.
 const SEGMENT_BYTES_MAX: usize = 8 << 20;
@@ -56,8 +58,8 @@ async fn read_next(
     if let Some(permit) = &mut permit {
         drop(permit.split(SEGMENT_BYTES_MAX.saturating_sub(bytes.max(REQUEST_BYTES_MIN))));
     }
-    let leader = read.last.leader_id;
-    let last = Position { term: leader.term, node_id: leader.node_id, index: read.last.index };
+    let hashes = read.hashes(previous.hash)?;
+    let last = position::from_log(HashedLogId { log_id: read.last, hash: hashes[hashes.len() - 1] });
     let (time_ms, rewinds) = (read.time_ms(), read.rewinds(head.time_ms));
     for &(index, at_ms) in &rewinds {
         archive.mark_rewind(group.group_id, index, at_ms).await?;
@@ -70,6 +72,6 @@ async fn read_next(
         segments: head.segments + 1,
         ..head
     };
-    let segment = Segment { previous, last, time_ms: time_ms.unwrap_or(0), entries: read.entries };
+    let segment = Segment { previous, last, time_ms: time_ms.unwrap_or(0), entries: read.entries, hashes };
     Ok(Some((PendingSegment { segment, permit, receipt: Receipt { head, time_ms } }, head)))
 }

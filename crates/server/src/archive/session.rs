@@ -31,14 +31,15 @@ pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
         if round.is_multiple_of(ROUNDS_PER_IDLE_READ) {
             context.progress.request_read();
         }
-        let outcome = match context.archive() {
+        let claimed = context.claimed.borrow().clone();
+        let outcome = match claimed {
             Some(archive) => exchange(&context, &archive, &cluster_view, &mut written).await,
-            None => connect(&context, claim, &mut archive_id).await,
+            None => connect(&context, cluster_view.system(), claim, &mut archive_id).await,
         };
         // Any error other than an inaccessible store can mean that the archive has been replaced.
         if !matches!(outcome, Ok(()) | Err(ArchiveError::Repository(Error::Store { .. } | Error::AccessDenied { .. })))
         {
-            context.claimed.send_if_modified(|claimed| claimed.take().is_some());
+            context.release();
         }
         // A round without requests must not clear the error.
         if outcome.is_err() {
@@ -69,11 +70,17 @@ async fn identify(system: &Group) -> Option<Claim> {
 }
 
 /// Claims the archive, and reports a gap if it is not the one that this node last wrote to, which had `archive_id`.
-async fn connect(context: &Context, claim: Claim, archive_id: &mut Option<u64>) -> Result<(), ArchiveError> {
+async fn connect(
+    context: &Context,
+    system: &Group,
+    claim: Claim,
+    archive_id: &mut Option<u64>,
+) -> Result<(), ArchiveError> {
     let uploaded = context.progress.uploaded_bytes.clone();
     let repository = Repository::open_or_create(&context.location, context.key.as_ref()).await?;
     let repository = repository.with_progress(move |object: Transferred| uploaded.inc_by(object.sent_bytes));
     let archive = repository.claim(claim).await?;
+    check_fork(context, system, &archive).await?;
     let statuses = archive.statuses().await?;
     if archive_id.replace(archive.id()).is_some_and(|before| before != archive.id()) {
         context.progress.gaps.inc();
@@ -86,6 +93,13 @@ async fn connect(context: &Context, claim: Claim, archive_id: &mut Option<u64>) 
     Ok(())
 }
 
+/// Fails if this node or another one has found another history in the archive.
+async fn check_fork(context: &Context, system: &Group, archive: &Archive) -> Result<(), ArchiveError> {
+    let recorded = system.read(Consistency::Stale, |machine| machine.forked_archive()).await.ok().flatten();
+    let found = *context.forked.borrow();
+    if [recorded, found].contains(&Some(archive.id())) { Err(context.fork(archive)) } else { Ok(()) }
+}
+
 /// Writes this node's progress if it has changed since version `written`, and reads that of the others on request.
 async fn exchange(
     context: &Context,
@@ -93,6 +107,7 @@ async fn exchange(
     cluster_view: &ClusterView,
     written: &mut u64,
 ) -> Result<(), ArchiveError> {
+    check_fork(context, cluster_view.system(), archive).await?;
     let version = context.progress.version();
     if version != *written {
         let statuses = context.progress.statuses();
@@ -115,7 +130,7 @@ pub async fn expire(context: Arc<Context>, cluster_view: ClusterView) {
     let mut is_done = false;
     loop {
         tokio::time::sleep(if is_done { interval } else { interval.min(EXPIRY_DELAY) }).await;
-        let Some(archive) = context.archive() else { continue };
+        let Some(archive) = context.owned.borrow().clone() else { continue };
         let error = prune(&context, &archive, &cluster_view).await.err();
         is_done = error.is_none();
         context.progress.report(Task::Retention, error);

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_backup::{Archive, Head};
+use dwell_backup::{Archive, Head, Position};
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::committed_log;
-use dwell_consensus::raft::codec::log_id_of;
 use dwell_machine::{Command, Identify};
 use futures::TryStreamExt as _;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::base;
 use super::context::Context;
 use super::error::ArchiveError;
 use super::progress::Task;
 use super::segments::{self, REQUEST_BYTES_MIN, Receipt};
+use super::{base, position};
 
 /// The time limit for a majority to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +34,8 @@ pub struct Uploader {
     created_ms: Option<u64>,
     /// The end of the archived log when this replica last saw it.
     head: Option<Head>,
+    /// The last archived entry that this replica has found in its own history. The log is extended only from there.
+    verified: Option<Position>,
     /// The last intact index, if the archived log ends in a corrupt segment. There is no `head` then.
     corrupt_after: Option<u64>,
     /// The archived index while it is behind this replica, and since when it has not changed.
@@ -52,6 +53,7 @@ impl Uploader {
             group,
             created_ms: None,
             head: None,
+            verified: None,
             corrupt_after: None,
             stall: None,
             renewal: JoinSet::new(),
@@ -62,15 +64,16 @@ impl Uploader {
     /// Runs until the replica stops. Starts afresh whenever the leader or the archive changes.
     pub async fn run(mut self, namespace: String, created_ms: Option<u64>) {
         self.created_ms = created_ms;
-        let (mut leadership, mut claimed) = (self.group.leadership.clone(), self.context.claimed.subscribe());
+        let (mut leadership, mut target) =
+            (self.group.leadership.clone(), self.context.archive_for(self.group.group_id));
         loop {
             let leads = leadership.borrow_and_update().is_local;
-            let archive = claimed.borrow_and_update().clone();
+            let archive = target.borrow_and_update().clone();
             self.context.progress.set_leads(self.group.group_id, leads);
             tokio::select! {
                 biased;
                 changed = leadership.changed() => if changed.is_err() { return },
-                _ = claimed.changed() => {}
+                _ = target.changed() => {}
                 () = self.repeat(archive, leads, &namespace) => {}
             }
             (self.head, self.stall, self.renewal) = (None, None, JoinSet::new());
@@ -107,7 +110,9 @@ impl Uploader {
 
     /// Advances the recovery point. Returns `false` if the next attempt should follow soon.
     async fn lead(&mut self, archive: &Arc<Archive>, namespace: &str) -> Result<bool, ArchiveError> {
-        if self.renewal.try_join_next().is_some() || self.stall.is_some() {
+        // An idle leader uploads nothing, so only the statuses tell it that another writer has extended the log.
+        let is_overtaken = self.context.progress.index(self.group.group_id) > self.head.map(|head| head.position.index);
+        if self.renewal.try_join_next().is_some() || self.stall.is_some() || is_overtaken {
             self.head = None;
         }
         if !self.stamp_log().await {
@@ -127,7 +132,7 @@ impl Uploader {
             self.head = None;
             return Ok(false);
         }
-        if archived == Some(index) {
+        if archived == Some(index) && self.is_verified() {
             self.stall = None;
             self.context.progress.record(self.group.group_id, index, Some(time_ms));
             let is_due = |head| base::is_due(&head, time_ms, self.context.base_age_max());
@@ -220,13 +225,21 @@ impl Uploader {
 
     /// Uploads the applied entries that are not known to be archived.
     pub async fn flush(mut self) -> Result<(), ArchiveError> {
-        let Some(archive) = self.context.archive().filter(|_| !self.is_archived()) else { return Ok(()) };
+        let archive = self.context.archive_for(self.group.group_id).borrow().clone();
+        let Some(archive) = archive.filter(|_| !self.is_archived()) else { return Ok(()) };
         let confirmed = confirm(&self.group).await;
         let index = confirmed.map_or(self.applied_index(), |(_, index)| index);
-        if self.upload(&archive, index).await? == Some(index) {
+        if self.upload(&archive, index).await? == Some(index) && self.is_verified() {
             self.context.progress.record(self.group.group_id, index, confirmed.map(|(time_ms, _)| time_ms));
         }
         Ok(())
+    }
+
+    /// Uploads the log up to the applied index `through`, whether or not this replica leads. Returns whether the archive
+    /// then ends at that index or later, with an entry of this replica's history.
+    pub async fn contribute(&mut self, archive: &Archive, through: u64) -> Result<bool, ArchiveError> {
+        self.head = None;
+        Ok(self.upload(archive, through).await? >= Some(through) && self.is_verified())
     }
 
     /// Uploads the log up to the applied index `through`. Returns the archived index, which is lower if the next
@@ -240,7 +253,7 @@ impl Uploader {
             let Some(head) = self.head else { return Ok(None) };
             let archived = head.position.index;
             group.purges().keep_from(archived + 1).await;
-            if archived >= through {
+            if archived >= through || !self.is_verified() {
                 return Ok(Some(archived));
             }
             let mut appended = archive.append_all(group_id, segments::read(&context, archive, &group, head, through));
@@ -253,7 +266,7 @@ impl Uploader {
                 // Whatever was confirmed before an entry was proposed precedes it in the log.
                 context.progress.record(group_id, head.position.index, time_ms);
                 group.purges().keep_from(head.position.index + 1).await;
-                self.head = Some(head);
+                (self.head, self.verified) = (Some(head), Some(head.position));
             }
             if let Some(head) = self.head {
                 return Ok(Some(head.position.index));
@@ -274,9 +287,14 @@ impl Uploader {
             // A confirmed leader has every entry that was committed before.
             let is_lost = index > self.applied_index()
                 && confirm(&self.group).await.is_some_and(|(_, confirmed)| confirmed < index);
-            let last = log_id_of(position.term, position.node_id, position.index);
-            if is_lost || committed_log::contradicts(&self.group, last).await? {
-                return Err(ArchiveError::Diverged { group_id, index });
+            let known = self.verified.map(position::to_log);
+            let is_own = committed_log::has_applied(&self.group, position::to_log(position), known).await?;
+            if is_lost || is_own == Some(false) {
+                tracing::error!(group_id, index, "the archive has a log entry that this cluster does not have");
+                return Err(self.context.fork(archive));
+            }
+            if is_own == Some(true) {
+                self.verified = Some(position);
             }
         }
         self.corrupt_after = head.filter(|head| head.corrupt_index.is_some()).map(|head| head.position.index);
@@ -289,6 +307,10 @@ impl Uploader {
         let since = self.stall.filter(|(at, _)| *at == archived).map_or_else(Instant::now, |(_, since)| since);
         self.stall = Some((archived, since));
         since.elapsed() >= self.context.interval * intervals
+    }
+
+    fn is_verified(&self) -> bool {
+        self.head.is_some_and(|head| Some(head.position) == self.verified)
     }
 
     fn applied_index(&self) -> u64 {

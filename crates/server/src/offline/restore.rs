@@ -353,7 +353,7 @@ mod tests {
         let repository = Repository::open_or_create(&location, None).await.unwrap();
         let archive = repository.claim(Claim { cluster_id: 7, token: 1 }).await.unwrap();
         let mut writer = archive.begin_base(DEFAULT_GROUP).await.unwrap();
-        let position = Position { term: 1, node_id: 1, index: 5 };
+        let position = Position { term: 1, node_id: 1, index: 5, hash: 0 };
         let mut base = Base { group_id: DEFAULT_GROUP, position, time_ms: CREATED_MS + age_ms, ..Base::default() };
         for chunk in chunks {
             base.chunks.push(writer.add(chunk).await.unwrap());
@@ -396,7 +396,7 @@ mod tests {
         assert!(matches!(run(&plan, &[], false).await, Err(RestoreError::Namespace { .. })));
 
         let archive = repository.claim(Claim { cluster_id: 7, token: 1 }).await.unwrap();
-        let (group_id, position) = (DEFAULT_GROUP + 1, Position { term: 1, node_id: 1, index: 1 });
+        let (group_id, position) = (DEFAULT_GROUP + 1, Position { term: 1, node_id: 1, index: 1, hash: 0 });
         let base = Base { group_id, namespace: "shop".into(), position, time_ms: CREATED_MS, chunks: Vec::new() };
         assert!(archive.commit_creation(base).await.unwrap());
         assert!(run(&plan, &[], false).await.unwrap().paused.contains_key("shop"));

@@ -56,6 +56,12 @@ impl ExportStart {
 }
 
 impl StateReader {
+    /// Returns the encoded log position of the last commit, or `None` before the first. May block the calling thread.
+    pub fn applied(&self) -> Result<Option<Bytes>, StateError> {
+        let applied = self.committed.read().applied();
+        self.reported(applied)
+    }
+
     /// Flushes all commits, because a deletion frees no disk space while it is only in memory. Does nothing if
     /// compaction is disabled. Blocks the caller, but not commits.
     ///

@@ -1,11 +1,18 @@
-//! Tests that the archive continues through failovers and outages, and reports what it has missed.
+//! Tests that the archive continues through failovers and outages, reports what it has missed, and holds one
+//! history.
 
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dwell_backup::{Repository, Target};
 use dwell_client::{Client, NamespaceSettings, PublishMessage, QueueSettings};
-use dwell_test_support::environment::{TestCluster, has_metric, leader_status, now_ms, until};
+use dwell_local_cluster::LocalNode;
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, has_metric, leader_status, now_ms, until};
+use dwell_test_support::stores::copy_directory;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use tempfile::TempDir;
 
 fn settings(archive: &Path) -> [(&str, &str); 3] {
     [
@@ -15,25 +22,74 @@ fn settings(archive: &Path) -> [(&str, &str); 3] {
     ]
 }
 
-/// Publishes a message, and makes Raft purge its entry on every node.
+/// A directory for an archive, which can be made unreachable by swapping it with a file.
+pub struct Store(TempDir);
+
+impl Store {
+    pub fn new() -> Store {
+        let store = Store(tempfile::tempdir().unwrap());
+        fs::create_dir(store.0.path().join("store")).unwrap();
+        fs::write(store.0.path().join("aside"), "not a directory").unwrap();
+        store
+    }
+
+    /// Returns the archive's location, except during an outage.
+    pub fn path(&self) -> PathBuf {
+        self.0.path().join("store/archive")
+    }
+
+    /// Returns the archive's location during an outage.
+    fn aside(&self) -> PathBuf {
+        self.0.path().join("aside/archive")
+    }
+
+    pub fn set_reachable(&self, is_reachable: bool) {
+        let [store, aside] = ["store", "aside"].map(|name| self.0.path().join(name));
+        assert_ne!(store.is_dir(), is_reachable);
+        // In two steps, a node could create the directory again.
+        renameat_with(CWD, &store, CWD, &aside, RenameFlags::EXCHANGE).unwrap();
+    }
+}
+
+/// Publishes `count` messages, in an entry each.
+async fn publish(client: &Client, count: usize) {
+    client.declare_queue("orders", QueueSettings::default()).await.unwrap();
+    for _ in 0..count {
+        client.publish_one(PublishMessage::new("orders", "body")).await.unwrap();
+    }
+}
+
+async fn purge(client: &Client, node: &LocalNode, index: u64) {
+    until("the log is purged", async || {
+        client.create_snapshot(&node.client_address()).await.is_ok()
+            && node.status().await.is_ok_and(|status| status.purged_index >= index)
+    })
+    .await;
+}
+
+/// Publishes a message, and waits until every node has purged its entry.
 async fn publish_and_purge(cluster: &TestCluster) {
     let client = cluster.client();
-    client.declare_queue("orders", QueueSettings::default()).await.unwrap();
-    client.publish_one(PublishMessage::new("orders", "body")).await.unwrap();
+    publish(&client, 1).await;
     let index = leader_status(&client).await.last_log_index;
     for node in cluster.nodes() {
-        until("the log is purged", async || {
-            client.create_snapshot(&node.client_address()).await.is_ok()
-                && node.status().await.is_ok_and(|status| status.purged_index >= index)
-        })
-        .await;
+        purge(&client, node, index).await;
     }
     // A purge becomes durable with the next write.
-    client.publish_one(PublishMessage::new("orders", "body")).await.unwrap();
+    publish(&client, 1).await;
+}
+
+/// Returns the paths of the archived segments and bases.
+fn logs(archive: &Path) -> BTreeSet<PathBuf> {
+    let list = |folder: PathBuf| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    list(archive.join("archive/groups"))
+        .flat_map(|group| ["log", "bases"].map(|name| group.join(name)))
+        .flat_map(list)
+        .collect()
 }
 
 /// Waits until the archive reaches the present, and returns the number of its restorable ranges.
-async fn ranges(archive: &Path) -> usize {
+pub async fn ranges(archive: &Path) -> usize {
     let (location, now_ms, mut count) = (archive.to_str().unwrap().parse().unwrap(), now_ms(), 0);
     until("the archive reaches the present", async || {
         let Ok(repository) = Repository::open(&location, None).await else { return false };
@@ -45,27 +101,125 @@ async fn ranges(archive: &Path) -> usize {
     count
 }
 
-async fn until_failing(client: &Client) {
-    until("an error is reported", async || !leader_status(client).await.archive.unwrap().error.is_empty()).await;
+async fn is_forked(cluster: &TestCluster) -> bool {
+    let status = leader_status(&cluster.client()).await.archive.unwrap();
+    status.error.contains("has forked") && status.recovery_point_ms.is_none()
+}
+
+async fn until_forked(cluster: &TestCluster) {
+    until("the fork is reported", async || is_forked(cluster).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_purge_and_a_failover_during_an_outage_leave_no_gap() {
-    let directory = tempfile::tempdir().unwrap();
-    let [store, mount, link] = ["store", "mount", "link"].map(|name| directory.path().join(name));
-    fs::create_dir(&store).unwrap();
-    fs::write(&mount, "not a directory").unwrap();
-    let mut cluster = TestCluster::start(&settings(&store.join("archive"))).await.unwrap();
-    assert_eq!(ranges(&store.join("archive")).await, 1);
+async fn an_outage_leaves_no_gap_although_each_node_misses_a_snapshot() {
+    let store = Store::new();
+    let cluster = TestCluster::start(&settings(&store.path())).await.unwrap();
+    assert_eq!(ranges(&store.path()).await, 1);
 
-    cluster.restart(&settings(&mount.join("archive"))).await.unwrap();
-    until_failing(&cluster.client()).await;
+    store.set_reachable(false);
+    let client = cluster.client();
+    for absent in cluster.nodes() {
+        absent.kill().await.unwrap();
+        publish(&client, 2).await;
+        for node in cluster.nodes().iter().filter(|node| node.is_running()) {
+            until("a snapshot is created", async || client.create_snapshot(&node.client_address()).await.is_ok()).await;
+        }
+        absent.start().unwrap();
+        cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
+    store.set_reachable(true);
+    assert_eq!(ranges(&store.path()).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_archives_the_entries_that_only_replicas_without_the_store_have() {
+    let store = Store::new();
+    let url = store.path();
+    // Node 1 has no archive at first, so it purges its log.
+    let url_of = |id| Vec::from_iter((id != 1).then(|| ("DWELL_ARCHIVE_URL".into(), url.clone().into())));
+    let cluster = TestCluster::start_each(3, &settings(&url)[..2], url_of).await.unwrap();
+    let (client, node) = (cluster.client(), &cluster.nodes()[0]);
+    until("node 2 is the leader", async || client.transfer_leader(Some(2)).await.is_ok()).await;
+    assert_eq!(ranges(&store.path()).await, 1);
+
+    store.set_reachable(false);
+    publish(&client, 2).await;
+    purge(&client, node, leader_status(&client).await.last_log_index).await;
+    publish(&client, 1).await;
+    node.stop().await.unwrap();
+
+    node.start_with(&[("DWELL_ARCHIVE_URL", store.aside().to_str().unwrap())]).unwrap();
+    until("node 1 is the leader", async || client.transfer_leader(Some(1)).await.is_ok()).await;
+    assert_eq!(ranges(&store.aside()).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolled_back_cluster_stays_out_of_its_archive_until_it_gets_another() {
+    let (archive, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let settings = settings(archive.path());
+    let mut cluster = TestCluster::start_nodes(1, &settings).await.unwrap();
+    let directory = cluster.directory().unwrap().to_owned();
+    cluster.client().create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
+    ranges(archive.path()).await;
+    cluster.stop_all().await.unwrap();
+    copy_directory(&directory, copy.path());
+
+    cluster.restart(&settings).await.unwrap();
+    publish(&cluster.client().with_namespace("shop"), 5).await;
+    ranges(archive.path()).await;
+    cluster.kill_all().await.unwrap();
+    let abandoned = logs(archive.path());
+
+    // The new history overtakes the archive before it can notice, with the same terms and leaders.
+    fs::remove_dir_all(&directory).unwrap();
+    copy_directory(copy.path(), &directory);
+    let unreachable = Store::new();
+    unreachable.set_reachable(false);
+    let node = &cluster.nodes()[0];
+    node.start_with(&[("DWELL_ARCHIVE_URL", unreachable.path().to_str().unwrap())]).unwrap();
+    for namespace in ["default", "shop"] {
+        publish(&cluster.client().with_namespace(namespace), 30).await;
+    }
+    cluster.restart(&settings).await.unwrap();
+    until_forked(&cluster).await;
+    // Without the entries to compare, only the cluster's record of the fork remains.
+    cluster.restart(&settings[..1]).await.unwrap();
     publish_and_purge(&cluster).await;
-    cluster.node(leader_status(&cluster.client()).await.node_id).unwrap().kill().await.unwrap();
+    cluster.restart(&settings).await.unwrap();
+    until_forked(&cluster).await;
+    assert_eq!(logs(archive.path()), abandoned);
 
-    std::os::unix::fs::symlink(&store, &link).unwrap();
-    fs::rename(&link, &mount).unwrap();
-    assert_eq!(ranges(&store.join("archive")).await, 1);
+    let another = tempfile::tempdir().unwrap();
+    cluster.restart(&self::settings(another.path())).await.unwrap();
+    assert_eq!(ranges(another.path()).await, 1);
+    assert_eq!(leader_status(&cluster.client()).await.archive.unwrap().error, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_runs_beside_the_original_writes_to_no_namespace() {
+    let archive = tempfile::tempdir().unwrap();
+    let settings = settings(archive.path());
+    let mut original = TestCluster::start_nodes(1, &settings).await.unwrap();
+    original.client().create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
+    ranges(archive.path()).await;
+    let mut copy = TestCluster::start_nodes(1, &[]).await.unwrap();
+    for cluster in [&original, &copy] {
+        cluster.stop_all().await.unwrap();
+    }
+    let [from, to] = [&original, &copy].map(|cluster| cluster.directory().unwrap().join("node-1"));
+    fs::remove_dir_all(&to).unwrap();
+    copy_directory(&from, &to);
+
+    tokio::try_join!(original.restart(&settings), copy.restart(&settings)).unwrap();
+    until("one of them reports the fork", async || is_forked(&original).await || is_forked(&copy).await).await;
+    let (writer, other) = if is_forked(&copy).await { (original, copy) } else { (copy, original) };
+    for cluster in [&other, &writer] {
+        publish(&cluster.client().with_namespace("shop"), 3).await;
+    }
+    assert_eq!(ranges(archive.path()).await, 1);
+    assert!(is_forked(&other).await && !is_forked(&writer).await);
+    let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
+    repository.verify(None, |_| Ok::<_, Infallible>(())).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,6 +15,7 @@ use dwell_test_support::small_disk::SmallDisk;
 use tempfile::TempDir;
 
 use crate::amqp;
+use crate::slow::archive::{Store, ranges};
 use crate::slow::integrity::random_message;
 
 const DISK_BYTES: u64 = 384 << 20;
@@ -434,4 +435,26 @@ async fn a_snapshot_that_does_not_fit_is_received_when_space_is_freed() {
     until("the snapshot is refused", async || follower.log_tail().contains("MiB of free disk space")).await;
     cluster.disk(follower.id()).free().unwrap();
     until("the follower catches up", async || follower.status().await.is_ok_and(|it| it.applied_index >= index)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root and loop devices: `make test-cluster` as root"]
+async fn an_outage_of_the_archive_costs_a_gap_and_does_not_fill_the_disk() {
+    let store = Store::new();
+    let url = store.path();
+    let settings = [("DWELL_ARCHIVE_URL", url.to_str().unwrap()), ("DWELL_ARCHIVE_INTERVAL_MS", "200")];
+    let cluster = Cluster::start_on(1, SMALL_DISK_BYTES, WATERMARK_BYTES / 4, &settings).await;
+    let client = cluster.client();
+    client.declare_queue("passing", QueueSettings::default()).await.unwrap();
+    assert_eq!(ranges(&store.path()).await, 1);
+
+    store.set_reachable(false);
+    let message = random_message("passing", LARGE_BODY_BYTES * 4);
+    for _ in 0..SMALL_DISK_BYTES / (LARGE_BODY_BYTES as u64 * 4) * 3 / 2 {
+        client.publish_one(message.clone()).await.unwrap();
+        client.receive("passing", 1, READY_TIMEOUT).await.unwrap().pop().unwrap().ack().await.unwrap();
+    }
+    cluster.assert_running();
+    store.set_reachable(true);
+    assert_eq!(ranges(&store.path()).await, 2);
 }

@@ -54,7 +54,7 @@ async fn an_overtaken_writer_appends_nothing_further() {
 async fn a_lost_detached_segment_is_reported_and_earlier_times_remain() {
     let (repository, archive, store) = archived().await;
     append_all(&archive, backlog()).await.unwrap();
-    store.delete(&names::detached_segment(1, 13, 13).into()).await.unwrap();
+    store.delete(&names::detached_segment(1, 13, 13, 13).into()).await.unwrap();
     assert_names(repository.verify(None, any_chunk).await, &names::segment(1, 13));
     assert_names(restore(&repository, Target::Latest).await, &names::segment(1, 13));
     assert_eq!(restore(&repository, Target::Time(95)).await.unwrap(), "1 2 3 4 5 6 7 8 9 10 at 95");

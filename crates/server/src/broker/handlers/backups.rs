@@ -110,7 +110,7 @@ impl BackupsHandler {
 
     async fn send(&self, index_min: u64, parts: &Parts) -> Result<Sent, BackupError> {
         let mut export = export(self.executor.group(), index_min, INDEX_TIMEOUT).await?;
-        let (index, mut bytes) = (export.index, 0);
+        let (index, mut bytes) = (export.last.log_id.index, 0);
         tracing::info!(namespace = self.namespace.name(), index, "sending a backup");
         send_part(parts, Part::Begin(self.begin(&export))).await?;
         while let Some(chunk) = export.next().await? {
@@ -124,13 +124,13 @@ impl BackupsHandler {
     }
 
     fn begin(&self, export: &Export) -> v1::BackupBegin {
-        let group = self.executor.group();
+        let (group, last) = (self.executor.group(), export.last.log_id);
         v1::BackupBegin {
             cluster_id: group.identity.id().map(|id| ClusterId(id).to_string()).unwrap_or_default(),
             node_id: group.node_id,
-            index: export.index,
-            term: export.term,
-            leader_id: export.leader_id,
+            index: last.index,
+            term: last.leader_id.term,
+            leader_id: last.leader_id.node_id,
             time_ms: signed(export.time_ms),
             group_id: group.group_id,
         }
