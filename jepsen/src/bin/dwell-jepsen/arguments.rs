@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use dwell_jepsen::scenarios::Scenario;
 
 /// Inject faults into a cluster of `dwell` servers and check the history that its clients recorded
@@ -18,11 +18,13 @@ pub struct Arguments {
 pub enum Command {
     #[command(flatten)]
     Break(BreakCommand),
+    /// Put a cluster with an archive through an incident, and check what is in effect after the recovery
+    Incident(IncidentArguments),
     /// Check the saved history of an earlier run
     Check(CheckArguments),
 }
 
-/// The subcommands that start a cluster.
+/// The subcommands that start a cluster on the test network.
 #[derive(Debug, Subcommand)]
 pub enum BreakCommand {
     /// Start a cluster, inject faults under load, and check the history
@@ -130,6 +132,36 @@ pub struct DisasterArguments {
     /// Duration of the random faults that precede the bucket outage and the loss of the cluster
     #[arg(long, default_value = "40s", value_parser = dwell_proto::duration::parse)]
     pub time_limit: Duration,
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct IncidentArguments {
+    /// What happens to the cluster
+    pub incident: Incident,
+
+    /// Path to the `dwell` binary
+    #[arg(long, value_name = "PATH")]
+    pub binary: PathBuf,
+
+    /// Seed that determines the faults and their timing (default: random)
+    #[arg(long)]
+    pub seed: Option<u64>,
+
+    /// Directory in which each run gets a subdirectory for its data and logs. That of a run that passes is deleted
+    #[arg(long, default_value = "jepsen-results")]
+    pub directory: PathBuf,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Incident {
+    /// The bucket is unreachable while more passes through the cluster than its disks hold
+    LongOutage,
+    /// Leaders are killed, stopped and frozen while the bucket is mostly unreachable
+    Failovers,
+    /// All nodes return to a snapshot of their machines
+    Rollback,
+    /// The majority is lost, and the survivor is behind the archive
+    Salvage,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -1,7 +1,8 @@
 //! Destroys a whole cluster under load and faults, and checks what its archive restores.
 
 mod ledger;
-mod tenant;
+pub mod restore;
+pub mod tenant;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,27 +10,22 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use dwell_checker::history::Recorder;
-use dwell_client::Client;
 use dwell_jepsen::harness::{Cluster, Fault, Network, Pace, Plan, Sandbox, Selection};
 use dwell_jepsen::scenarios::Testbed;
-use dwell_local_cluster::{LocalCluster, LocalClusterOptions, free_ports};
+use dwell_local_cluster::free_ports;
 use dwell_test_s3::{Proxy, S3Server, environment, url};
 use futures::future::try_join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use tokio::task::{JoinSet, block_in_place};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use self::restore::{AGE_MAX, READY_TIMEOUT, Restore};
 use self::tenant::Tenant;
 use crate::arguments::{CommonArguments, DisasterArguments};
 use crate::run::{Requirements, clients, possible, start};
 
-/// The greatest age of the recovery point while a majority and the bucket are reachable.
-const AGE_MAX: Duration = Duration::from_secs(10);
-/// How far cluster time may trail the harness's clock.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 const OUTAGE: Duration = Duration::from_secs(12);
-const READY_TIMEOUT: Duration = Duration::from_secs(90);
 const ARCHIVE: &str = "archive";
 /// There are no clock faults, because the recovery point is compared with the harness's clock.
 const FAULTS: [Fault; 8] = [
@@ -69,11 +65,9 @@ pub async fn run(arguments: &DisasterArguments, sandbox: &Sandbox) -> anyhow::Re
     load.shutdown().await;
 
     let tenants: Vec<_> = busy.into_iter().chain([idle]).collect();
-    let recovery_point = restore_and_check(common, &s3, &tenants, None).await?;
-    let age = destroyed.duration_since(recovery_point).unwrap_or_default();
-    ensure!(age <= AGE_MAX, "the recovery point was {age:.1?} old; the limit is {AGE_MAX:?}");
-    let earlier = restore_and_check(common, &s3, &tenants, Some(during_outage)).await?;
-    ensure!(earlier + CLOCK_TOLERANCE >= during_outage, "the restore stopped before the requested time");
+    let restore = Restore { binary: &common.binary, directory: &common.directory, s3: &s3, archive: ARCHIVE };
+    let age = restore.check_latest(&tenants, destroyed).await?;
+    restore.check_time(&tenants, during_outage).await?;
     println!("passed: the recovery point was {age:.1?} old");
     Ok(())
 }
@@ -128,33 +122,4 @@ async fn kill_leader(cluster: &Cluster) -> anyhow::Result<u64> {
     println!("killing the leader, n{leader}");
     Testbed::kill(cluster, leader).await?;
     Ok(leader)
-}
-
-/// Restores a new cluster to `time`, or to the latest moment, and checks it. Returns its oldest recovery point.
-async fn restore_and_check(
-    common: &CommonArguments,
-    s3: &S3Server,
-    tenants: &[Arc<Tenant>],
-    time: Option<SystemTime>,
-) -> anyhow::Result<SystemTime> {
-    let directory = common.directory.join(if time.is_some() { "restored-to-time" } else { "restored" });
-    println!("restoring into {}", directory.display());
-    let cluster = LocalCluster::prepare(LocalClusterOptions::new(&common.binary, 3, directory))?;
-    for node in cluster.nodes() {
-        let mut command = node.restore_command(&url(ARCHIVE));
-        command.envs(environment(s3.address()));
-        command.args(time.map(|time| format!("--time={}", humantime::format_rfc3339_millis(time))));
-        let output = block_in_place(|| command.output())?;
-        ensure!(output.status.success(), "the restore failed: {}", String::from_utf8_lossy(&output.stderr));
-    }
-    cluster.start_all()?;
-    cluster.wait_ready(READY_TIMEOUT).await?;
-    let client = Client::connect(cluster.client_addresses())?;
-    let horizon = time.map_or_else(SystemTime::now, |time| time + CLOCK_TOLERANCE);
-    let mut oldest = horizon;
-    for tenant in tenants {
-        let checked = tenant.check_restored(&client, horizon).await;
-        oldest = oldest.min(checked.with_context(|| format!("namespace `{}`", tenant.name()))?);
-    }
-    Ok(oldest)
 }

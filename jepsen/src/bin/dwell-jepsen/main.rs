@@ -4,6 +4,7 @@
 mod arguments;
 mod check;
 mod disaster;
+mod incident;
 mod outcome;
 mod run;
 mod scenarios;
@@ -36,22 +37,27 @@ fn execute() -> anyhow::Result<bool> {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,lapin=off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     let arguments = Arguments::parse();
-    let command = match arguments.command {
-        Command::Check(arguments) => return check::check(&arguments),
-        Command::Break(command) => command,
-    };
+    match arguments.command {
+        Command::Check(arguments) => check::check(&arguments),
+        Command::Incident(arguments) => until_interrupted(incident::run(&arguments)).map(|()| true),
+        Command::Break(command) => {
+            // Dropping the sandbox removes its network namespaces and mounts, so it must outlive every task that uses
+            // them.
+            let sandbox = Sandbox::enter()?;
+            until_interrupted(run_faults(&command, &sandbox))
+        }
+    }
+}
+
+/// Runs `work` on a new runtime, whose tasks have all ended when this returns.
+fn until_interrupted<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
-    // Dropping the sandbox removes its network namespaces and mounts, so it must outlive every task that uses them.
-    let sandbox = Sandbox::enter()?;
-    let outcome = runtime.block_on(async {
+    runtime.block_on(async {
         tokio::select! {
-            outcome = run_faults(&command, &sandbox) => outcome,
+            outcome = work => outcome,
             interrupted = interruption() => interrupted.and_then(|()| anyhow::bail!("interrupted")),
         }
-    });
-    drop(runtime);
-    drop(sandbox);
-    outcome
+    })
 }
 
 async fn run_faults(command: &BreakCommand, sandbox: &Sandbox) -> anyhow::Result<bool> {

@@ -30,6 +30,16 @@ pub struct Record {
     pub recall: Operation,
 }
 
+impl Record {
+    /// Adds the unconfirmed operations of `other`, whose client may still retry them.
+    pub fn adopt_unconfirmed(&mut self, other: &Record) {
+        let pairs = [(&mut self.publish, other.publish), (&mut self.ack, other.ack), (&mut self.recall, other.recall)];
+        for (own, other) in pairs.into_iter().filter(|(_, other)| other.confirmed.is_none()) {
+            own.sent = own.sent.or(other.sent);
+        }
+    }
+}
+
 /// Checks that `found`, a list of indexes into `records`, reflects every operation that was confirmed before
 /// `recovery_point`, and none that was sent after `horizon`.
 ///

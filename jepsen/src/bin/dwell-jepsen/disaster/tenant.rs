@@ -43,6 +43,21 @@ impl Tenant {
         Ok(Arc::new(tenant))
     }
 
+    /// Returns a copy of the record so far, for a cluster that will return to this moment.
+    pub fn snapshot(&self, client: &Client) -> Arc<Tenant> {
+        let records = Mutex::new(self.records.lock().clone());
+        Arc::new(Tenant { client: client.with_namespace(self.name()), records })
+    }
+
+    /// Continues this snapshot after a rollback. What `abandoned` has confirmed since then counts as never sent.
+    pub fn replace(&self, abandoned: &Tenant) {
+        let (mut records, abandoned) = (self.records.lock(), abandoned.records.lock());
+        records.resize(abandoned.len(), Record::default());
+        for (record, abandoned) in records.iter_mut().zip(abandoned.iter()) {
+            record.adopt_unconfirmed(abandoned);
+        }
+    }
+
     pub fn name(&self) -> &str {
         self.client.namespace()
     }
