@@ -67,7 +67,8 @@ impl Restore {
         commit(&staging, &self.config.data_dir, restored.cluster_id.0).with_context(context)?;
         tracing::info!(
             recovery_point_ms = restored.recovery_point_ms,
-            "restored the data; nothing is delivered until you run `dwell cluster resume`"
+            users = ?restored.users,
+            "restored the data; review its users; nothing is delivered until you run `dwell cluster resume`"
         );
         Ok(())
     }

@@ -22,7 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
-use dwell_storage::data_directory::Generation;
+use dwell_storage::data_directory::replicas::ReplicaDirectories;
+use dwell_storage::data_directory::{DataDirectory, Generation};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster_record::ClusterRecord;
@@ -52,6 +53,7 @@ struct RolledBack {
 pub struct RollbackGuard {
     record: Arc<ClusterRecord>,
     generation: Arc<Generation>,
+    replicas: ReplicaDirectories,
     key: String,
     is_verified: bool,
 }
@@ -71,7 +73,8 @@ impl RollbackGuard {
         };
         // With the pod's name in the key, a clone of the volume in another pod cannot make the original look old.
         let key = format!("{}.{:016x}", record.pod_name(), generation.id());
-        let mut guard = RollbackGuard { record, generation, key, is_verified: false };
+        let replicas = DataDirectory::new(data_directory).replicas();
+        let mut guard = RollbackGuard { record, generation, replicas, key, is_verified: false };
         guard.refresh().await?;
         Ok(Some(guard))
     }
@@ -103,6 +106,9 @@ impl RollbackGuard {
             };
             let found = self.generation.initial();
             if found < recorded {
+                if let Err(error) = self.replicas.mark_rolled_back() {
+                    tracing::error!(%error, "failed to mark the volume; accepting the loss will not pause its namespaces");
+                }
                 let refusal = RolledBack { found, recorded, config_map: self.record.name(), key: self.key.clone() };
                 // The pod's log has the refusal too.
                 let _ = timeout(API_TIMEOUT, self.record.report("DataRolledBack", &refusal.to_string())).await;
@@ -212,6 +218,18 @@ mod tests {
         assert!(!is_refused(&data, &tempdir().unwrap()).await, "a new volume");
         assert!(is_refused(&data, &before_crash).await, "a snapshot of the replaced volume");
         assert!(!is_refused(&empty_record(), &before_crash).await, "an accepted loss");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_replicas_of_a_refused_volume_are_marked_as_having_lost_data() {
+        let (data, volume) = (empty_record(), tempdir().unwrap());
+        let guard = start(&data, &volume).await.unwrap();
+        let old = snapshot(&volume);
+        guard.run(node(0)).await.unwrap();
+        let replicas = DataDirectory::new(old.path()).replicas();
+        replicas.create(1).unwrap();
+        assert!(is_refused(&data, &old).await);
+        assert!(replicas.has_lost_data(1).unwrap());
     }
 
     #[tokio::test(start_paused = true)]

@@ -130,7 +130,7 @@ fn take(step: Step, now_ms: u64, node: &mut Node, reference: &mut Reference) {
         }
         Step::Reopen => return node.reopen(),
         Step::Restore => {
-            rebootstrap(&mut node.store, COMMAND_FORMAT, 9, [1].into(), &[].into()).unwrap();
+            rebootstrap(&mut node.store, COMMAND_FORMAT, 0, 9, [1].into(), &[].into()).unwrap();
             reference.restore();
             return node.reopen();
         }

@@ -129,6 +129,13 @@ fn setting_cluster_time_back_ends_all_sessions() {
 #[test]
 fn a_restore_ends_all_sessions() {
     let mut store = Node::new().store;
-    rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &Default::default()).unwrap();
+    rebootstrap(&mut store, COMMAND_FORMAT, 0, 8, [1].into(), &Default::default()).unwrap();
     assert!(Machine::open(&store).unwrap().console_sessions().is_empty());
+}
+
+#[test]
+fn an_accepted_loss_ends_all_sessions() {
+    let mut node = Node::new();
+    node.run(Command::AdvanceIds(AdvanceIds { term: 2, loss_accepted_in_term: Some(1), ..AdvanceIds::default() }));
+    assert!(node.ids().is_empty());
 }

@@ -33,10 +33,17 @@ impl Node {
     fn restore(backup: &MemoryStore, wall_ms: u64, as_namespace: bool) -> Node {
         let mut store = backup.clone();
         match as_namespace {
-            true => bootstrap_namespace(&mut store, COMMAND_FORMAT, 0).unwrap(),
-            false => rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &[].into()).unwrap(),
+            true => bootstrap_namespace(&mut store, COMMAND_FORMAT, 0, 0).unwrap(),
+            false => rebootstrap(&mut store, COMMAND_FORMAT, 0, 8, [1].into(), &[].into()).unwrap(),
         }
-        Node::lead(store, wall_ms)
+        let mut node = Node::lead(store, wall_ms);
+        node.resume();
+        node
+    }
+
+    fn resume(&mut self) {
+        assert!(self.machine.is_paused());
+        self.run(Command::ResumeNamespace(ResumeNamespace {}));
     }
 
     fn run(&mut self, command: Command) -> Reply {
@@ -133,6 +140,7 @@ fn an_accepted_loss_counts_as_one_restore() {
 
     // The clocks are behind the IDs.
     let mut node = lead(outdated, 5, 0);
+    node.resume();
     assert!(node.publish(by(3)).unwrap().0 > lost);
     assert_eq!(node.run(ack(&held)), Reply::Settled { lost: held });
     let held = node.receive_all();
@@ -140,6 +148,7 @@ fn an_accepted_loss_counts_as_one_restore() {
 
     // Another replica that accepted the same loss becomes the leader.
     let mut node = lead(node.store, 6, 0);
+    assert_eq!((node.machine.is_paused(), node.machine.leader_term()), (false, 6));
     assert_eq!(node.run(ack(&held)), Reply::Settled { lost: Vec::new() });
     assert!(matches!(node.publish(by(5)), Err(Refusal::SequenceGap { .. })));
 }
@@ -215,7 +224,7 @@ fn an_unset_token_matches_no_invalidated_lease() {
     let (sequence, _) = node.publish(None).unwrap();
     node.receive_all();
     let mut store = node.store;
-    bootstrap_namespace(&mut store, COMMAND_FORMAT, 0).unwrap();
+    bootstrap_namespace(&mut store, COMMAND_FORMAT, 0, 0).unwrap();
 
     let mut node = Node { machine: Machine::open(&store).unwrap(), store };
     let leases = vec![Lease { sequence, token: 0 }];

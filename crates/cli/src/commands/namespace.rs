@@ -125,17 +125,19 @@ pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow:
         }
         NamespaceCommand::Restore { name, source, zones, settings } => {
             let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
-            let (namespace, recovery_point_ms) = source.restore(&client, &name, settings, global).await?;
-            let (point, nodes) = (format_time_ms(recovery_point_ms.cast_signed()), placement_text(&namespace));
-            let mut text = format!(
-                "namespace {name}: restored as of {point} on {nodes}; paused until `dwell namespace resume {name}`"
-            );
+            let namespace = source.restore(&client, &name, settings, global).await?;
+            let nodes = placement_text(&namespace);
+            let mut text =
+                format!("namespace {name}: restored on {nodes}; paused until `dwell namespace resume {name}`");
             let mut value = namespace.to_json();
-            value["recovery_point"] = json!(point);
-            // The restore has succeeded even if this call fails.
+            // Only the cluster knows the recovery point. The restore has succeeded even if this call fails.
             if let Ok(Some(status)) = client.pause_status(&name).await {
-                text = format!("{text}\n{}", pause::overdue_text(status));
+                let point = format_time_ms(status.recovery_point_ms);
+                text = format!("{text}\nrecovery point {point}: {}", pause::overdue_text(status));
+                value["recovery_point"] = json!(point);
                 value["pause"] = json!(resources::PauseStatus::from(status));
+            } else {
+                output::notice(format, &format!("for the recovery point, run `dwell namespace describe {name}`"));
             }
             output::print(format, text, value)
         }

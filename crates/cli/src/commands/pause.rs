@@ -43,7 +43,10 @@ pub async fn print_notice(client: &Client, format: OutputFormat) {
     let paused = namespaces.iter().filter(|namespace| namespace.paused).count();
     if paused > 0 {
         let remedy = "see `dwell namespace list`, then run `dwell cluster resume`";
-        output::notice(format, &format!("{} paused after a restore; {remedy}", plural(paused, "namespace")));
+        output::notice(
+            format,
+            &format!("{} paused after a restore, salvage or data loss; {remedy}", plural(paused, "namespace")),
+        );
     }
 }
 

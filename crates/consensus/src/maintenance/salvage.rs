@@ -6,6 +6,9 @@
 //! are missing from this node are lost, and there is no way to count them. All entries in this node's log are kept.
 //! Even an entry that is not marked as committed here may have been confirmed to a client.
 //!
+//! The recovery point is the time of the last entry that is known to be committed. Whatever was confirmed before that
+//! entry was proposed precedes it in the log. A later entry proves nothing, because its leader may have been deposed.
+//!
 //! The new group continues the old group's log with higher terms. A new cluster ID must be persisted before this module
 //! changes anything. The new ID ensures that former members are rejected if they return, and that this node refuses to
 //! start after an interrupted salvage.
@@ -14,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use dwell_machine::{Batch, Catalog, Command, Effect, Machine, Released, rebootstrap};
+use dwell_machine::{Batch, Catalog, Command, Effect, Machine, Released, read_recovery_point_ms, rebootstrap};
 use futures::StreamExt;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{EntryPayload, Membership, RaftLogReader as _, StorageHelper};
@@ -37,6 +40,8 @@ pub struct SalvagedReplica {
     next_index: u64,
     /// The highest log index that this node knows to be committed.
     pub committed_index: u64,
+    /// The cluster time before which every confirmed write is in this replica.
+    pub recovery_point_ms: u64,
     /// The members and their addresses, according to the latest membership in the log.
     pub members: BTreeMap<NodeId, NodeAddress>,
     /// Whether this node is a voting member.
@@ -88,7 +93,26 @@ impl SalvagedReplica {
         let committed_index = initial.local_committed().map(|committed| committed.index);
         let next_index = committed_index.map_or(0, |index| index + 1);
         let (committed_index, term) = (committed_index.unwrap_or(0), initial.vote_ref().leader_id.term);
-        Ok(SalvagedReplica { node_id, log, state, last, next_index, committed_index, members, is_voter, term })
+        let newest_format = state.store().resources().newest_format();
+        let recovery_point_ms =
+            read_recovery_point_ms(state.store(), newest_format, state.machine().now_ms()).map_err(io::Error::other)?;
+        Ok(SalvagedReplica {
+            node_id,
+            log,
+            state,
+            last,
+            next_index,
+            committed_index,
+            recovery_point_ms,
+            members,
+            is_voter,
+            term,
+        })
+    }
+
+    /// Returns the state as of the last entry that is known to be committed.
+    pub fn machine(&self) -> &Machine {
+        self.state.machine()
     }
 
     /// Returns this node's address in the stored membership.
@@ -124,7 +148,7 @@ impl SalvagedReplica {
 
     /// Applies the entire log, then makes this node the group's only member, with the given `address` and `cluster_id`.
     /// Namespaces whose groups are in `kept` are placed on this node alone. All other namespaces are removed from the
-    /// catalog.
+    /// catalog. The namespace is paused.
     ///
     /// Do not start a node with these stores until this call has succeeded. The call is safe to retry.
     pub async fn force_single_member(
@@ -133,7 +157,7 @@ impl SalvagedReplica {
         address: NodeAddress,
         kept: &[GroupId],
     ) -> Result<(), SalvageError> {
-        let SalvagedReplica { node_id, mut log, mut state, last, next_index, .. } = self;
+        let SalvagedReplica { node_id, mut log, mut state, last, next_index, recovery_point_ms, .. } = self;
         let entries = log.entries_stream(next_index..=last.index).await;
         state.apply(Box::pin(entries.map(|entry| entry.map(|entry| (entry, None))))).await?;
         if state.applied_index() != last.index {
@@ -148,7 +172,8 @@ impl SalvagedReplica {
         let mut store = state.into_store();
         blocking::in_place(|| {
             let newest_format = store.resources().newest_format();
-            rebootstrap(&mut store, newest_format, cluster_id, [node_id].into(), &placed).map_err(io::Error::other)?;
+            rebootstrap(&mut store, newest_format, recovery_point_ms, cluster_id, [node_id].into(), &placed)
+                .map_err(io::Error::other)?;
             store.commit(&applied)?;
             store.flush()?;
             // Replace the existing snapshot. Otherwise, a member that joins later would receive the old cluster's

@@ -138,7 +138,9 @@ impl ReplicaStorage {
                         group_id,
                         "data loss accepted by operator; allowing the replica to vote with incomplete data"
                     );
-                    self.on_disk(move |storage| storage.directories.clear_loss_accepted(group_id)).await?;
+                    self.on_disk(move |storage| storage.directories.use_loss_accepted(group_id)).await?;
+                }
+                if self.on_disk(move |storage| storage.directories.has_lost_data(group_id)).await? {
                     gate.accepted_loss().record(log.vote().map_or(0, |vote| vote.leader_id.term));
                 }
                 Ok(Outcome::Opened(Box::new(ReplicaStores { log, state, gate })))

@@ -111,12 +111,16 @@ async fn state_and_snapshot_are_each_rebuilt_from_the_other() {
 }
 
 #[tokio::test]
-async fn an_accepted_loss_is_reported_for_one_start() {
+async fn an_accepted_loss_is_reported_across_restarts_until_its_mark_is_removed() {
     let replica = Replica::new(OWNER).await;
+    let reported = async || replica.open(WITH_PEERS, &[]).await.gate.accepted_loss().term();
     fs::write(replica.path().join("ACCEPT_LOSS"), "").unwrap();
-    for expected in [Some(1000), None] {
-        assert_eq!(replica.open(WITH_PEERS, &[]).await.gate.accepted_loss().term(), expected);
+    for _ in 0..2 {
+        assert_eq!(reported().await, Some(1000));
+        assert!(!replica.path().join("ACCEPT_LOSS").exists());
     }
+    fs::remove_file(replica.path().join("DATA_LOST")).unwrap();
+    assert_eq!(reported().await, None);
 }
 
 #[tokio::test]

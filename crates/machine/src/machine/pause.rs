@@ -1,9 +1,9 @@
-//! Pauses restored data, and reports what resuming it would set off.
+//! Reports what resuming a paused namespace would set off.
 
 use super::core::Machine;
-use crate::record::{MetaRecord, PauseRecord};
-use crate::state::{Clock, due_before, read_meta};
-use crate::store::{Store, StoreRead, StoreResult, Table, TimerKind, WriteExt, key};
+use crate::record::PauseRecord;
+use crate::state::{Clock, due_before};
+use crate::store::{StoreRead, StoreResult, TimerKind};
 
 /// The maximum number of queues whose scheduled messages are counted for a status.
 const COUNTED_QUEUES_MAX: usize = 1000;
@@ -23,18 +23,6 @@ pub struct PauseStatus {
     pub schedules_due: u64,
     /// Whether all messages were counted.
     pub exact: bool,
-}
-
-/// Pauses restored data until a [`crate::ResumeNamespace`] command. The store must not be in use by a state machine.
-///
-/// # Errors
-/// Fails if the data cannot be read, or if a node that supports the formats up to `newest_format` cannot use it.
-pub fn pause_restored(store: &mut impl Store, newest_format: u32, recovery_point_ms: u64) -> StoreResult<()> {
-    let meta = read_meta(store, newest_format)?;
-    let since_ms = meta.pause.as_ref().map_or(meta.now_ms, |earlier| earlier.since_ms);
-    let pause = Some(PauseRecord { recovery_point_ms, since_ms, ..PauseRecord::default() });
-    store.put_record(Table::Meta, key::META, &MetaRecord { pause, ..meta });
-    Ok(())
 }
 
 impl Machine {

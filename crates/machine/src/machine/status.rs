@@ -134,6 +134,11 @@ impl Machine {
         self.state.schedules.has_pending() && storage_limits::allow_firing(&self.state.meta, &self.state.queues)
     }
 
+    /// Returns the Raft term of the last leader whose [`crate::AdvanceIds`] was applied, or 0 if there was none.
+    pub fn leader_term(&self) -> u64 {
+        self.state.meta.row().leader_term
+    }
+
     /// Returns whether the namespace has been restored and not yet resumed.
     pub fn is_paused(&self) -> bool {
         self.state.meta.is_paused()

@@ -67,6 +67,9 @@ pub(crate) struct MetaRecord {
     /// The pause that follows a restore, or `None` if the namespace is running.
     #[prost(message, optional, tag = "16")]
     pub pause: Option<PauseRecord>,
+    /// The Raft term of the last leader whose [`crate::AdvanceIds`] was applied, or 0 if this group has had none.
+    #[prost(uint64, tag = "17")]
+    pub leader_term: u64,
     /// The newest format that has been adopted.
     #[prost(uint32, tag = "20")]
     pub command_format: u32,
@@ -103,6 +106,23 @@ impl MetaRecord {
     /// Returns the metadata for a new, empty store.
     pub fn initial() -> MetaRecord {
         MetaRecord { command_format: COMMAND_FORMAT, ..MetaRecord::default() }
+    }
+
+    /// Returns the recovery point of this data, if it has every log entry that was confirmed before `complete_until_ms`.
+    /// Data that was never resumed still lacks what its earlier restore lost.
+    pub fn recovery_point_ms(&self, complete_until_ms: u64) -> u64 {
+        self.pause.as_ref().map_or(complete_until_ms, |earlier| earlier.recovery_point_ms.min(complete_until_ms))
+    }
+
+    /// Records that entries confirmed since `complete_until_ms` may be lost, and pauses the namespace, because they may
+    /// include recalls. `term` is [`RestoreRecord::term`].
+    pub fn mark_restored(&mut self, complete_until_ms: u64, term: u64) {
+        self.restore = Some(RestoreRecord { last_producer: self.last_producer, resumable_until_ms: 0, term });
+        self.pause = Some(PauseRecord {
+            recovery_point_ms: self.recovery_point_ms(complete_until_ms),
+            since_ms: self.pause.as_ref().map_or(self.now_ms, |earlier| earlier.since_ms),
+            routing_from: Bytes::new(),
+        });
     }
 }
 

@@ -10,7 +10,7 @@ use super::clock::Clock;
 use super::timers::Timers;
 use crate::command::{AdvanceIds, Identify, QueueType, StorageLimits, UnsupportedFormat};
 use crate::limits::{CRITICAL_COPY_BYTES_MAX, HOLDERS_MAX, PRODUCER_IDLE_MS};
-use crate::record::{MetaRecord, PauseRecord, PolicyCursor, RestoreRecord, RetentionRecord};
+use crate::record::{MetaRecord, PauseRecord, PolicyCursor, RetentionRecord};
 use crate::reply::Reply;
 use crate::store::{Store, StoreRead, StoreResult, Table, WriteExt, decode, key};
 
@@ -152,15 +152,16 @@ impl Meta {
         }
     }
 
-    /// Records the data loss that `command` reports as a restore. Returns `false` if there is none, or if it has
-    /// already been recorded.
+    /// Records the data loss that `command` reports as a restore, and the term of the report. Returns `false` if there
+    /// is no loss, or if it has already been recorded.
     pub fn record_loss(&mut self, command: &AdvanceIds) -> bool {
         let recorded_in_term = self.0.restore.map_or(0, |restore| restore.term);
         let is_new = command.loss_accepted_in_term.is_some_and(|term| term >= recorded_in_term);
         if is_new {
-            let (last_producer, term) = (self.0.last_producer, command.term);
-            self.0.restore = Some(RestoreRecord { last_producer, resumable_until_ms: 0, term });
+            // Until it is flushed, the record has the time of the previous entry, which is the last one that survived.
+            self.0.mark_restored(self.0.now_ms, command.term);
         }
+        self.0.leader_term = command.term;
         is_new
     }
 

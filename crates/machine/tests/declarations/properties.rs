@@ -19,11 +19,13 @@ enum Recovery {
 fn recover(store: &mut MemoryStore, recovery: Recovery) -> Machine {
     match recovery {
         Recovery::Snapshot => {}
-        Recovery::Cluster => rebootstrap(store, COMMAND_FORMAT, 8, [1].into(), &[].into()).unwrap(),
-        Recovery::Namespace => bootstrap_namespace(store, COMMAND_FORMAT, 0).unwrap(),
+        Recovery::Cluster => rebootstrap(store, COMMAND_FORMAT, 0, 8, [1].into(), &[].into()).unwrap(),
+        Recovery::Namespace => bootstrap_namespace(store, COMMAND_FORMAT, 0, 0).unwrap(),
     }
     let mut machine = Machine::open(&*store).unwrap();
-    machine.apply(store, 1, vec![Command::AdvanceIds(AdvanceIds::default())]).unwrap();
+    machine
+        .apply(store, 1, vec![Command::AdvanceIds(AdvanceIds::default()), Command::ResumeNamespace(ResumeNamespace {})])
+        .unwrap();
     machine
 }
 

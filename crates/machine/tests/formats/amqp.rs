@@ -60,10 +60,12 @@ fn retained_dead_letters_match_the_recorded_files_and_survive_a_restore() {
     check_log("amqp", vec![(START_MS, configure), (START_MS + 1, commands())]);
 
     let mut store = golden::rows("amqp");
-    rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &[].into()).unwrap();
+    rebootstrap(&mut store, COMMAND_FORMAT, 0, 8, [1].into(), &[].into()).unwrap();
     let mut machine = Machine::open(&store).unwrap();
     assert_eq!(machine.queue("wait").unwrap().counts.retained, 1);
-    machine.apply(&mut store, START_MS + 2, vec![grant("orders")]).unwrap();
+    machine
+        .apply(&mut store, START_MS + 2, vec![grant("orders"), Command::ResumeNamespace(ResumeNamespace {})])
+        .unwrap();
     let_two_minutes_pass(&mut machine, &mut store);
     assert_eq!(machine.queue("wait").unwrap().counts, Counts::default());
     assert_eq!(machine.queue("orders").unwrap().counts.ready, 2);

@@ -130,7 +130,7 @@ fn a_clock_that_is_ahead_matches_the_recorded_files() {
 #[test]
 fn a_restored_state_that_is_ahead_can_be_corrected() {
     let mut store = golden::rows("clock_ahead");
-    rebootstrap(&mut store, COMMAND_FORMAT, 9, [1, 2, 3].into(), &[].into()).unwrap();
+    rebootstrap(&mut store, COMMAND_FORMAT, 0, 9, [1, 2, 3].into(), &[].into()).unwrap();
     let mut machine = Machine::open(&store).unwrap();
     let now_ms = START_MS + 2_000;
     let set = SetClusterTime { at_ms: now_ms, expected_now_ms: START_MS + AHEAD_MS, expected_epoch: 0 };

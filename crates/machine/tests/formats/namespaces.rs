@@ -69,7 +69,7 @@ fn a_cluster_without_namespaces_has_no_catalog_rows() {
     let delete = Command::DeleteNamespace(DeleteNamespace { name: "shop".into() });
     let undrain = Command::DrainNode(DrainNode { node_id: 1, cancel: true });
     let mut store = apply_all(&[Batch::encode(START_MS, [delete, undrain])]);
-    rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &[].into()).unwrap();
+    rebootstrap(&mut store, COMMAND_FORMAT, 0, 8, [1].into(), &[].into()).unwrap();
     assert_eq!(tables_of(&store), [Table::Meta]);
 }
 
@@ -109,7 +109,7 @@ fn a_restored_namespace_drops_users_and_follows_the_new_cluster_time() {
     }
     assert_eq!(machine.time_changes(), 2);
 
-    bootstrap_namespace(&mut store, COMMAND_FORMAT, 1).unwrap();
+    bootstrap_namespace(&mut store, COMMAND_FORMAT, 0, 1).unwrap();
     let mut machine = Machine::open(&store).unwrap();
     assert!(
         machine.user("ann").is_none() && machine.catalog().namespaces().len() == 0 && machine.cluster_id().is_none()

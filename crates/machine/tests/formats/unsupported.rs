@@ -28,8 +28,8 @@ fn a_state_of_an_unsupported_format_is_neither_opened_nor_restored() {
         let before = store_of_format(format);
         let mut store = before.clone();
         assert_unsupported(Machine::open(&store), format);
-        assert_unsupported(rebootstrap(&mut store, COMMAND_FORMAT, 8, [1].into(), &[].into()), format);
-        assert_unsupported(bootstrap_namespace(&mut store, COMMAND_FORMAT, 0), format);
+        assert_unsupported(rebootstrap(&mut store, COMMAND_FORMAT, 0, 8, [1].into(), &[].into()), format);
+        assert_unsupported(bootstrap_namespace(&mut store, COMMAND_FORMAT, 0, 0), format);
         assert!(store == before);
     }
 }

@@ -9,14 +9,23 @@ const YEAR_MS: u64 = 365 * 24 * HOUR_MS;
 /// Restores the node's data, and starts it a year later.
 fn restore(node: &mut Node) {
     let now_ms = node.machine.now_ms();
-    bootstrap_namespace(&mut node.store, COMMAND_FORMAT, 0).unwrap();
-    pause_restored(&mut node.store, COMMAND_FORMAT, now_ms).unwrap();
+    bootstrap_namespace(&mut node.store, COMMAND_FORMAT, now_ms, 0).unwrap();
     node.reopen();
     node.runs.clear();
     node.effects.clear();
     node.machine.apply(&mut node.store, now_ms + YEAR_MS, vec![Command::DetachAll(DetachAll {})]).unwrap();
     node.run_until(now_ms + YEAR_MS);
     assert!(node.machine.next_wake_ms().is_none() || node.rows(Table::Consumers) > 0);
+}
+
+/// Starts a leader a year later, which reports a loss that was accepted in `term`.
+fn accept_loss(node: &mut Node, term: u64) {
+    let wall_ms = node.machine.now_ms() + YEAR_MS;
+    let advance_ids = AdvanceIds { wall_ms, term: term + 1, loss_accepted_in_term: Some(term) };
+    node.runs.clear();
+    let commands = vec![Command::DetachAll(DetachAll {}), Command::AdvanceIds(advance_ids)];
+    node.machine.apply(&mut node.store, wall_ms, commands).unwrap();
+    node.run_until(wall_ms);
 }
 
 fn resume(node: &mut Node) {
@@ -75,6 +84,41 @@ fn nothing_expires_during_a_pause_even_if_it_is_restored_again() {
     node.run_until(3 * YEAR_MS);
     assert_eq!((node.machine.usage().messages, node.runs.len()), (0, 0));
     node.assert_deletes_cleanly();
+}
+
+#[test]
+fn data_keeps_its_recovery_point_until_it_is_resumed() {
+    let recovery_point_ms = |node: &Node| status(node, true).unwrap().recovery_point_ms;
+    let mut node = Node::plain();
+    node.run_until(7);
+    restore(&mut node);
+    restore(&mut node);
+    assert_eq!(recovery_point_ms(&node), 7);
+    accept_loss(&mut node, 1);
+    assert_eq!(recovery_point_ms(&node), 7);
+    assert_eq!(read_recovery_point_ms(&node.store, COMMAND_FORMAT, 9 * YEAR_MS).unwrap(), 7);
+
+    resume(&mut node);
+    let resumed_at_ms = node.machine.now_ms();
+    restore(&mut node);
+    assert_eq!(recovery_point_ms(&node), resumed_at_ms);
+}
+
+#[test]
+fn an_accepted_loss_pauses_as_of_the_last_surviving_entry() {
+    let mut node = Node::plain();
+    node.publish([PublishMessage { ttl_ms: 1000, ..named("leased") }]);
+    node.publish([PublishMessage { delay_ms: 100, ..named("recalled") }, named("kept")]);
+    node.receive(1);
+    node.run_until(7);
+    accept_loss(&mut node, 1);
+    node.start_worker(10);
+    let paused =
+        PauseStatus { recovery_point_ms: 7, messages_due: 3, messages_expiring: 1, schedules_due: 0, exact: true };
+    assert_eq!((status(&node, true), node.runs.len()), (Some(paused), 0));
+    assert_eq!(node.recall("recalled"), [MutationOutcome::Done]);
+    resume(&mut node);
+    assert_eq!(node.bodies(), ["kept"]);
 }
 
 #[test]

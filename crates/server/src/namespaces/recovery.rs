@@ -1,10 +1,16 @@
 //! Completes the recovery of replicas that lost data, and records recovery metrics.
 
-use dwell_consensus::group::Group;
+use std::time::Duration;
+
+use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::replica::lifecycle::ReplicaStorage;
+use dwell_machine::{Command, Identify, Machine};
 use dwell_metrics::RegistryExt as _;
 use dwell_storage::corruption::{CorruptPart, Corruption};
 use prometheus::{IntCounterVec, IntGauge, Registry};
+
+/// The interval at which a replica checks whether its group has dealt with a data loss.
+const LOSS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Metrics for replica corruption and recovery. Cheap to clone.
 #[derive(Clone)]
@@ -64,8 +70,12 @@ impl RecoveryMetrics {
 
 /// Completes the recovery of a newly started replica, and any that begins later. Runs until the future is dropped.
 pub async fn complete(group: Group, storage: ReplicaStorage, metrics: RecoveryMetrics) {
+    tokio::join!(complete_recoveries(&group, &storage, &metrics), retire_losses(&group, &storage));
+}
+
+async fn complete_recoveries(group: &Group, storage: &ReplicaStorage, metrics: &RecoveryMetrics) {
     loop {
-        complete_once(group.clone(), &storage, &metrics).await;
+        complete_once(group.clone(), storage, metrics).await;
         group.recovery().gate().begun().await;
         let reason = "the leader reports that this replica has lost acknowledged entries, as after a disk rollback";
         metrics.record(&Corruption::for_group(group.group_id, CorruptPart::Log, reason));
@@ -92,5 +102,41 @@ async fn complete_once(group: Group, storage: &ReplicaStorage, metrics: &Recover
     };
     if let Err(error) = storage.on_disk(remove).await {
         tracing::warn!(group_id, %error, "failed to delete quarantined files");
+    }
+}
+
+/// Stops reporting each accepted data loss once it is settled. Otherwise, any later election would pause the namespace.
+async fn retire_losses(group: &Group, storage: &ReplicaStorage) {
+    let (group_id, loss) = (group.group_id, group.recovery().gate().accepted_loss());
+    loop {
+        let term = loss.known().await;
+        while !is_loss_settled(group).await {
+            tokio::time::sleep(LOSS_POLL_INTERVAL).await;
+        }
+        loss.forget(term);
+        // The replica cannot finish closing while the closure has its handle.
+        let open = group.clone();
+        let clear = move |storage: &ReplicaStorage| {
+            let _open = open;
+            storage.directories.clear_lost_data(group_id)
+        };
+        if let Err(error) = storage.on_disk(clear).await {
+            tracing::warn!(group_id, %error, "failed to unmark the replica; a restart may pause the namespace");
+        }
+    }
+}
+
+/// Catches up with the leader, and returns whether that includes its first proposal. Either the proposal has recorded
+/// the loss, or the leader was elected without an incomplete replica's vote, and nothing is lost.
+async fn is_loss_settled(group: &Group) -> bool {
+    group.recovery().catch_up().await;
+    let leadership = group.leadership.borrow().clone();
+    match leadership.leader {
+        // A leader that restarts may keep its term, so the term does not show whether it has proposed since.
+        Some((leader, _)) if leader == group.node_id => {
+            group.proposer.propose(Command::Identify(Identify::default())).await.is_ok()
+        }
+        Some(_) => group.read(Consistency::Stale, Machine::leader_term).await.is_ok_and(|term| term >= leadership.term),
+        None => false,
     }
 }

@@ -23,7 +23,7 @@ use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
 use dwell_consensus::raft::codec::{COUNT_MAX, CodecError};
 use dwell_consensus::runtime::blocking;
 use dwell_consensus::types::{NodeAddress, NodeId};
-use dwell_machine::{Command, Identify, Machine, PauseStatus, StoreError, bootstrap_namespace, pause_restored};
+use dwell_machine::{Command, Identify, Machine, PauseStatus, StoreError, bootstrap_namespace};
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::v1::{self, RestorePoint};
 use dwell_storage::corruption::CorruptionSignal;
@@ -262,8 +262,7 @@ impl PendingRestore {
             let Inner { cluster_view, directories, .. } = &*guard.restorer.0;
             let system = cluster_view.system();
             let newest_format = state.resources().newest_format();
-            bootstrap_namespace(&mut state, newest_format, system.clock.status().settings)?;
-            pause_restored(&mut state, newest_format, self.recovery_point_ms)?;
+            bootstrap_namespace(&mut state, newest_format, self.recovery_point_ms, system.clock.status().settings)?;
             state.commit(&first_applied(index, BTreeMap::from([(node_id, address)]))?)?;
             let machine = Machine::open_supporting(&state, newest_format)?;
             if !system.proposer.supports_format(machine.command_format_applied()) {

@@ -153,6 +153,10 @@ impl Opener {
                 Err(error @ LogError::Corrupt(_)) => (Condition::Corrupt, error.to_string()),
                 Err(error @ LogError::Older { .. }) => (Condition::Older, error.to_string()),
                 Err(error @ LogError::Foreign) => (Condition::Foreign, error.to_string()),
+                Err(error @ LogError::RolledBack { .. }) => {
+                    self.directory.replicas().mark_rolled_back().map_err(|error| self.failed(error))?;
+                    return Err(error.into());
+                }
                 Err(error) => return Err(error.into()),
             },
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
+use std::sync::Arc;
 
 use dwell_backup::{GroupPlan, Key, Location, Plan, Repository, RestoreProgress, Target};
 use dwell_consensus::clock::{Clock as _, SystemClock};
@@ -11,9 +12,10 @@ use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
 use dwell_consensus::raft::codec::CodecError;
 use dwell_consensus::runtime::blocking;
 use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
-use dwell_machine::{Machine, StoreError, pause_restored, read_catalog, rebootstrap};
+use dwell_machine::{Machine, NamespaceRecord, StoreError, read_recovery_point_ms, rebootstrap};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::v1::PauseStatus;
+use dwell_storage::data_directory::replicas::ReplicaDirectories;
 use dwell_storage::data_directory::{DataDirectory, StageError, StagedStores};
 use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore};
 use futures::TryStreamExt as _;
@@ -57,6 +59,9 @@ pub enum RestoreError {
     /// The state store could not be written.
     #[error(transparent)]
     State(#[from] StateError),
+    /// The temporary copy of a namespace that other nodes host could not be deleted.
+    #[error("cannot delete its temporary copy: {0}")]
+    Discard(std::io::Error),
     /// The restored records are unreadable or have an unsupported format.
     #[error(transparent)]
     Rows(#[from] StoreError),
@@ -92,6 +97,8 @@ pub struct Restored {
     pub placed: BTreeMap<String, Vec<NodeId>>,
     /// The namespaces that existed in the old cluster but were left out of the backup or of the restore.
     pub omitted: Vec<String>,
+    /// The names of the restored users, in order. Some may have lost their access after the recovery point.
+    pub users: Vec<String>,
     /// The recovery point of each namespace on this node, and what is overdue in it by this node's wall clock.
     pub paused: BTreeMap<String, PauseStatus>,
 }
@@ -186,13 +193,12 @@ impl Stores {
         members: Members,
         progress: &RestoreProgress,
     ) -> Result<Restored, RestoreError> {
-        let system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone(), progress).await?;
-        let namespaces: Vec<_> = read_catalog(&self.open(DEFAULT_GROUP)?)?.namespaces().cloned().collect();
+        let mut system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone(), progress).await?;
+        let (namespaces, users) = self.read_system()?;
         if let Some(name) = omit.iter().find(|name| namespaces.iter().all(|record| record.name != **name)) {
             return Err(RestoreError::CannotOmit(name.clone()));
         }
-        let mut recovery_point_ms = system.recovery_point_ms;
-        let mut groups = BTreeMap::from([(DEFAULT_GROUP, system)]);
+        let mut groups = BTreeMap::new();
         let (mut placed, mut omitted) = (BTreeMap::new(), Vec::new());
         // Use round-robin placement, so that all members compute the same result even if they run different versions.
         // Zones are not known yet, so the cluster rebalances across them later.
@@ -209,7 +215,7 @@ impl Stores {
                     // A backup leaves a namespace out on request, or if it was created or deleted meanwhile.
                     Target::Backup(_) => {}
                     Target::Latest if age_ms <= UNARCHIVED_AGE_MS_MAX => {
-                        recovery_point_ms = recovery_point_ms.min(record.created_at_ms);
+                        system.recovery_point_ms = system.recovery_point_ms.min(record.created_at_ms);
                     }
                     Target::Latest | Target::Time(_) => return Err(within(RestoreError::NeverArchived)),
                 }
@@ -219,17 +225,27 @@ impl Stores {
             let replicas = members.len().min(record.replicas as usize);
             let voters: Members = round_robin.by_ref().take(replicas).map(|(id, at)| (*id, at.clone())).collect();
             placed.insert(record.name.clone(), voters.keys().copied().collect());
-            recovery_point_ms = recovery_point_ms.min(part.recovery_point_ms);
             groups.insert(
                 record.group_id,
                 self.restore_group(record.group_id, &part, voters, progress).await.map_err(within)?,
             );
         }
+        let recovery_point_ms = groups.values().map(|it| it.recovery_point_ms).fold(system.recovery_point_ms, u64::min);
+        groups.insert(DEFAULT_GROUP, system);
         let cluster_id = new_cluster_id(plan.cluster_id, &groups);
         let paused = blocking::in_place(|| self.bootstrap(cluster_id, &groups))?;
-        Ok(Restored { cluster_id: ClusterId(cluster_id), recovery_point_ms, members, placed, omitted, paused })
+        Ok(Restored { cluster_id: ClusterId(cluster_id), recovery_point_ms, members, placed, omitted, users, paused })
     }
 
+    /// Returns the namespaces other than `default` and the user names of the replayed system group.
+    fn read_system(&self) -> Result<(Vec<Arc<NamespaceRecord>>, Vec<String>), RestoreError> {
+        let machine = Machine::open_supporting(&self.open(DEFAULT_GROUP)?, self.resources.newest_format())?;
+        let users = machine.users(None, usize::MAX).into_iter().map(|user| user.name).collect();
+        Ok((machine.catalog().namespaces().cloned().collect(), users))
+    }
+
+    /// Replays a group, and keeps the result if this node is one of `voters`. Only the result shows whether the group
+    /// can be restored and what its recovery point is, and all members must agree on both.
     async fn restore_group(
         &self,
         group_id: GroupId,
@@ -237,15 +253,18 @@ impl Stores {
         voters: Members,
         progress: &RestoreProgress,
     ) -> Result<RestoredGroup, RestoreError> {
-        let is_hosted = voters.contains_key(&self.node_id);
-        let index = if is_hosted {
-            replay(self.open(group_id)?, plan, progress).await?
+        let (state, index) = replay(self.open(group_id)?, plan, progress).await?;
+        let recovery_point_ms = read_recovery_point_ms(&state, self.resources.newest_format(), plan.recovery_point_ms)?;
+        if voters.contains_key(&self.node_id) {
+            blocking::in_place(|| state.flush())?;
         } else {
-            verify(plan, progress).await?
-        };
+            drop(state);
+            let directories = ReplicaDirectories::new(self.staged.groups());
+            blocking::in_place(|| directories.remove(group_id)).map_err(RestoreError::Discard)?;
+        }
         // A backup of one namespace becomes `default`.
         let name = if group_id == DEFAULT_GROUP { DEFAULT_NAMESPACE } else { plan.base.namespace.as_str() };
-        Ok(RestoredGroup { name: name.to_owned(), index, recovery_point_ms: plan.recovery_point_ms, voters })
+        Ok(RestoredGroup { name: name.to_owned(), index, recovery_point_ms, voters })
     }
 
     /// Durably turns each replayed store into the initial state of a group of the new cluster. Returns their statuses.
@@ -260,9 +279,9 @@ impl Stores {
         let mut paused = BTreeMap::new();
         for (group_id, group) in groups.iter().filter(|(_, group)| group.voters.contains_key(&self.node_id)) {
             let mut state = self.open(*group_id)?;
+            let holders = group.voters.keys().copied().collect();
             // Only the system group has a catalog, so `placed` has no effect on the others.
-            rebootstrap(&mut state, newest_format, cluster_id, group.voters.keys().copied().collect(), &placed)?;
-            pause_restored(&mut state, newest_format, group.recovery_point_ms)?;
+            rebootstrap(&mut state, newest_format, group.recovery_point_ms, cluster_id, holders, &placed)?;
             state.commit(&first_applied(group.index, group.voters.clone())?)?;
             state.flush()?;
             let machine = Machine::open_supporting(&state, newest_format)?;
@@ -274,9 +293,13 @@ impl Stores {
     }
 }
 
-/// Loads the base into `state` and applies the log, while the plan's streams download ahead. Returns the index of the
-/// last restored entry.
-async fn replay(state: StateStore, plan: &GroupPlan, progress: &RestoreProgress) -> Result<u64, RestoreError> {
+/// Loads the base into `state` and applies the log, while the plan's streams download ahead. Returns the store and
+/// the index of its last entry.
+async fn replay(
+    state: StateStore,
+    plan: &GroupPlan,
+    progress: &RestoreProgress,
+) -> Result<(StateStore, u64), RestoreError> {
     let mut replay = Replay::new(state, LogCursor::new(plan.base.position.index, plan.until_ms));
     let mut chunks = progress.chunks(plan);
     while let Some(chunk) = chunks.try_next().await? {
@@ -286,22 +309,7 @@ async fn replay(state: StateStore, plan: &GroupPlan, progress: &RestoreProgress)
     while let Some(entries) = segments.try_next().await? {
         blocking::in_place(|| entries.into_iter().try_for_each(|entry| replay.apply(entry)))?;
     }
-    let (state, index) = replay.finish();
-    blocking::in_place(|| state.flush())?;
-    Ok(index)
-}
-
-/// Reads a group that this node does not host, so that all members agree on whether it can be restored. Returns the same
-/// index as [`replay`].
-async fn verify(plan: &GroupPlan, progress: &RestoreProgress) -> Result<u64, RestoreError> {
-    let mut chunks = progress.chunks(plan);
-    while chunks.try_next().await?.is_some() {}
-    let mut cursor = LogCursor::new(plan.base.position.index, plan.until_ms);
-    let mut segments = progress.entries(plan);
-    while let Some(entries) = segments.try_next().await? {
-        blocking::in_place(|| entries.into_iter().try_for_each(|entry| cursor.advance(entry).map(drop)))?;
-    }
-    Ok(cursor.index())
+    Ok(replay.finish())
 }
 
 fn new_cluster_id(old_cluster_id: u64, groups: &BTreeMap<GroupId, RestoredGroup>) -> u64 {
@@ -383,7 +391,9 @@ mod tests {
     async fn a_namespace_too_new_to_be_archived_moves_the_recovery_point_back() {
         let directory = tempfile::tempdir().unwrap();
         let plan = plan_without_shop(directory.path(), UNARCHIVED_AGE_MS_MAX).await;
-        assert_eq!(run(&plan, &[], false).await.unwrap().recovery_point_ms, CREATED_MS);
+        let restored = run(&plan, &[], false).await.unwrap();
+        assert_eq!(restored.recovery_point_ms, CREATED_MS);
+        assert_eq!(restored.paused[DEFAULT_NAMESPACE].recovery_point_ms, CREATED_MS.cast_signed());
     }
 
     #[tokio::test]

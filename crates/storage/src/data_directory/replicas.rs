@@ -21,6 +21,8 @@ use crate::state::SNAPSHOTS;
 
 /// The file that an operator creates in a replica's directory to let the replica start with incomplete data.
 const ACCEPT_LOSS: &str = "ACCEPT_LOSS";
+/// The file that marks a replica which may vote although it has lost acknowledged entries.
+const DATA_LOST: &str = "DATA_LOST";
 const RESTORED: &str = ".restored";
 const CONDEMNED: &str = ".condemned";
 const RETAINED: &str = ".retained-";
@@ -109,7 +111,11 @@ impl ReplicaDirectories {
     pub fn quarantine(&self, group: u64, parts: Quarantine) -> io::Result<Option<PathBuf>> {
         let source = self.path(group);
         let mut names = file_names(&source)?;
-        names.retain(|name| if name == SNAPSHOTS { parts.snapshot } else { parts.state && name != ACCEPT_LOSS });
+        names.retain(|name| match name.as_str() {
+            SNAPSHOTS => parts.snapshot,
+            ACCEPT_LOSS | DATA_LOST => false,
+            _ => parts.state,
+        });
         if names.is_empty() {
             return Ok(None);
         }
@@ -154,9 +160,28 @@ impl ReplicaDirectories {
         self.path(group).join(ACCEPT_LOSS).try_exists()
     }
 
-    /// Removes the `ACCEPT_LOSS` file, because the operator's consent to data loss applies to only one startup.
-    pub fn clear_loss_accepted(&self, group: u64) -> io::Result<()> {
-        durable::remove_file(&self.path(group).join(ACCEPT_LOSS))
+    /// Replaces the operator's consent to data loss, which applies to only one startup, with a
+    /// [mark](Self::has_lost_data).
+    pub fn use_loss_accepted(&self, group: u64) -> io::Result<()> {
+        let directory = self.path(group);
+        fs::rename(directory.join(ACCEPT_LOSS), directory.join(DATA_LOST))?;
+        durable::sync_directory(&directory)
+    }
+
+    /// [Marks](Self::has_lost_data) every replica of a data directory that was rolled back. The evidence of the rollback
+    /// is kept elsewhere, and an operator accepts the loss by deleting it.
+    pub fn mark_rolled_back(&self) -> io::Result<()> {
+        self.named("")?.into_iter().try_for_each(|group| durable::replace_file(&self.path(group).join(DATA_LOST), &[]))
+    }
+
+    /// Returns whether the replica is marked as having lost entries, which its group may not know yet.
+    pub fn has_lost_data(&self, group: u64) -> io::Result<bool> {
+        self.path(group).join(DATA_LOST).try_exists()
+    }
+
+    /// Removes the [mark](Self::has_lost_data) of a replica, if it has one.
+    pub fn clear_lost_data(&self, group: u64) -> io::Result<()> {
+        durable::remove_file(&self.path(group).join(DATA_LOST))
     }
 
     /// Returns the destination directory for restoring a namespace from a backup. `origin` identifies the restored

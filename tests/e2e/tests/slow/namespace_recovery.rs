@@ -348,6 +348,9 @@ async fn salvage_keeps_local_namespaces_and_lists_the_others_first() {
     cluster.start_all().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     let client = Client::connect_with(cluster.client_addresses(), patient()).unwrap();
+    for name in kept.iter().chain(&["default"]) {
+        assert!(client.resume_namespace(*name).await.unwrap(), "`{name}` should be paused");
+    }
     check_namespaces(&client, &kept).await;
     let gone = client.with_namespace(dropped[0]).queue_counts(QUEUE).await;
     assert!(matches!(gone, Err(Error::NotFound(_))), "{gone:?}");

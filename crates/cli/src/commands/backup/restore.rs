@@ -75,6 +75,13 @@ pub async fn run(global: &GlobalArguments, arguments: RestoreArguments, key_file
         output::notice(global.output, &format!("these namespaces of the original cluster were not restored: {names}"));
     }
     show(global.output, &plan.target, &restored, &config)?;
+    if !restored.users.is_empty() {
+        output::notice(
+            global.output,
+            "the restored users can log in at once, also if they were removed or changed after the recovery point; \
+             review them with `dwell user list`",
+        );
+    }
     output::notice(
         global.output,
         "every member must report the same new cluster; it starts paused, until you run `dwell cluster resume`",
@@ -95,6 +102,7 @@ fn show(format: OutputFormat, target: &Target, restored: &Restored, config: &Con
         ("members", members.collect::<Vec<_>>().join("; ")),
     ];
     rows.extend(restored.placed.iter().map(|(name, nodes)| ("namespace", format!("{name}, on nodes {nodes:?}"))));
+    rows.push(("users", if restored.users.is_empty() { "none".to_owned() } else { restored.users.join(", ") }));
     let mut paused = serde_json::Map::new();
     for (name, status) in &restored.paused {
         let point = format_time_ms(status.recovery_point_ms);
@@ -110,6 +118,7 @@ fn show(format: OutputFormat, target: &Target, restored: &Restored, config: &Con
         "data_dir": config.data_dir.display().to_string(),
         "members": restored.members.keys().collect::<Vec<_>>(),
         "namespaces": restored.placed,
+        "users": restored.users,
         "paused": paused,
         "omitted": restored.omitted,
     });

@@ -35,15 +35,14 @@ pub struct Source {
 }
 
 impl Source {
-    /// Restores a namespace and waits until all of its replicas are in the allowed zones. Returns the namespace and its
-    /// recovery point, in milliseconds since the Unix epoch.
+    /// Restores a namespace and waits until all of its replicas are in the allowed zones.
     pub async fn restore(
         &self,
         client: &Client,
         name: &str,
         settings: NamespaceSettings,
         global: &GlobalArguments,
-    ) -> anyhow::Result<(Namespace, u64)> {
+    ) -> anyhow::Result<Namespace> {
         let (format, source) = (global.output, self.source.as_deref().unwrap_or(name));
         let repository = open(&self.from, self.key_file.as_deref()).await.context("nothing was restored")?;
         let plan = match repository.plan_namespace(&self.point.target(global)?, source).await {
@@ -63,7 +62,7 @@ impl Source {
             tokio::time::sleep(POLL_INTERVAL).await;
             namespace = client.describe_namespace(name).await?;
         }
-        Ok((namespace, plan.recovery_point_ms))
+        Ok(namespace)
     }
 }
 

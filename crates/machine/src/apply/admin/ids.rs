@@ -2,6 +2,7 @@
 
 use crate::apply::step::{Step, System};
 use crate::command::AdvanceIds;
+use crate::effect::Effect;
 use crate::reply::Reply;
 use crate::store::Store;
 
@@ -15,6 +16,10 @@ pub fn advance(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command
         let queue_ids: Vec<u64> = step.queues.names().values().copied().collect();
         for queue_id in queue_ids {
             step.lease_handler(queue_id).invalidate_all();
+        }
+        // The lost entries may have ended a session.
+        if !system.console_sessions.end(step.store, |_| true).is_empty() {
+            step.emit(Effect::UsersChanged);
         }
     }
     Reply::Done
