@@ -2,3 +2,5 @@
 
 pub mod restore;
 pub mod salvage;
+
+pub mod comparison;

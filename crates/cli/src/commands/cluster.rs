@@ -115,8 +115,10 @@ pub enum ClusterCommand {
     ///
     /// Stop the node first, and pass the same settings as for `dwell server`.
     ///
-    /// Without --accept-loss, this is a dry run. Do a dry run on every surviving node, and choose the node with the
-    /// most up-to-date log.
+    /// Without --accept-loss, this is a dry run, which compares the node with the archive at `archive_url` and
+    /// recommends the newer. Do a dry run on every surviving node, and choose the node with the most up-to-date log.
+    ///
+    /// The new cluster is paused until `dwell cluster resume`.
     Salvage(Box<salvage::SalvageArguments>),
 }
 

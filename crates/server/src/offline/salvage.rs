@@ -35,14 +35,46 @@ pub struct Survivor {
     stores: Stores,
 }
 
+impl Survivor {
+    /// Returns the cluster time before which every write that a kept namespace confirmed is on this node.
+    pub fn recovery_point_ms(&self) -> u64 {
+        self.kept.iter().map(|kept| kept.log.recovery_point_ms).fold(self.system.recovery_point_ms, u64::min)
+    }
+}
+
 /// A namespace that has a replica on the surviving node.
 pub struct SurvivingNamespace {
     /// The namespace's catalog record.
     pub record: Arc<NamespaceRecord>,
-    /// The index of the replica's last log entry.
+    /// How far the replica reaches.
+    pub log: SurvivingLog,
+}
+
+/// The end of a surviving replica's log.
+#[derive(Debug, Clone, Copy)]
+pub struct SurvivingLog {
+    /// The index of the last entry.
     pub last_index: u64,
-    /// The term of the replica's last log entry.
+    /// The term of the last entry.
     pub last_term: u64,
+    /// The index of the last entry that is known to be committed.
+    pub committed_index: u64,
+    /// The cluster time at `committed_index`.
+    pub committed_time_ms: u64,
+    /// The recovery point that a salvage results in.
+    pub recovery_point_ms: u64,
+}
+
+impl From<&SalvagedReplica> for SurvivingLog {
+    fn from(replica: &SalvagedReplica) -> SurvivingLog {
+        SurvivingLog {
+            last_index: replica.last_index(),
+            last_term: replica.last_term(),
+            committed_index: replica.committed_index,
+            committed_time_ms: replica.machine().now_ms(),
+            recovery_point_ms: replica.recovery_point_ms,
+        }
+    }
 }
 
 /// Determines which data can be salvaged from a stopped node. Makes no changes beyond those of a normal startup, so the
@@ -67,19 +99,15 @@ pub async fn inspect(config: &Config) -> Result<Survivor, ServerError> {
         // A joining replica becomes a voter only after it has caught up, so a voter's data is complete.
         let is_whole = |remains: &SalvagedReplica| remains.is_voter || !record.joining.contains(&node_id);
         match open_replica(&stores, node_id, record.group_id).await?.filter(is_whole) {
-            Some(remains) => kept.push(SurvivingNamespace {
-                record,
-                last_index: remains.last_index(),
-                last_term: remains.last_term(),
-            }),
+            Some(remains) => kept.push(SurvivingNamespace { record, log: SurvivingLog::from(&remains) }),
             None => dropped.push(record),
         }
     }
     Ok(Survivor { system, kept, dropped, address, stores })
 }
 
-/// Creates a single-node cluster from the salvaged data. If the operation is interrupted, it must be run again before
-/// the node is started.
+/// Creates a single-node cluster from the salvaged data, with every namespace paused. If the operation is interrupted,
+/// it must be run again before the node is started.
 pub async fn force_new_cluster(config: &Config, survivor: Survivor) -> Result<ClusterId, ServerError> {
     let Survivor { system, kept, address, stores, .. } = survivor;
     let cluster_id = rand::random::<u64>().max(1);

@@ -3,11 +3,15 @@
 use anyhow::{Context, bail};
 use clap::Args;
 use dwell_server::Config;
+use dwell_server::offline::comparison::{Compared, Comparison, Newer, Recommendation, compare};
 use dwell_server::offline::salvage::{self, SurvivingNamespace, Survivor};
 use serde_json::{Value, json};
 
 use crate::arguments::{ConfirmArguments, GlobalArguments, NodeArguments};
-use crate::output::{self, OutputFormat};
+use crate::output;
+use crate::time::format_time_ms;
+
+type Rows = Vec<(&'static str, String)>;
 
 /// Options for `dwell cluster salvage`. The node configuration is loaded in the same way as for `dwell server`.
 #[derive(Debug, Args)]
@@ -32,75 +36,156 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
     let survivor = salvage::inspect(&config)
         .await
         .with_context(|| format!("cannot inspect {directory} (the node must be stopped); nothing was changed"))?;
-    let remains = &survivor.system;
-    let (last_index, last_term) = (remains.last_index(), remains.last_term());
-    let (committed_index, term) = (remains.committed_index, remains.term);
-    let members: Vec<u64> = remains.members.keys().copied().collect();
-    let lost: Vec<u64> = members.iter().copied().filter(|member| *member != config.node_id).collect();
-    let (kept, dropped, namespace_rows) = namespaces(&survivor);
-    let cluster_id = match accept_loss {
-        true => {
-            confirm.ask(&format!(
-                "This starts a new cluster without nodes {lost:?}. It loses the writes that this node lacks, and {}.",
-                output::plural(dropped.len(), "namespace")
-            ))?;
-            let salvaged = salvage::force_new_cluster(&config, survivor).await;
-            let interrupted =
-                || format!("salvage did not finish; run it again before starting the node in {directory}");
-            Some(salvaged.with_context(interrupted)?.to_string())
-        }
-        false => None,
-    };
-    let value = json!({
-        "node_id": config.node_id,
-        "data_dir": directory,
-        "members": members,
-        "last_log_index": last_index,
-        "last_log_term": last_term,
-        "committed_index": committed_index,
-        "term": term,
-        "namespaces_kept": kept,
-        "namespaces_dropped": dropped,
-        "cluster_id": cluster_id,
-    });
-    match global.output {
-        OutputFormat::Json => output::line(value)?,
-        OutputFormat::Table => {
-            let mut rows = vec![
-                ("node", format!("{}, in {directory}", config.node_id)),
-                ("previous members", format!("{members:?}")),
-                ("last log entry", format!("index {last_index}, term {last_term}")),
-                ("known committed", format!("up to index {committed_index}")),
-                ("latest term", term.to_string()),
-                ("may be lost", format!("writes confirmed by nodes {lost:?} after index {last_index}")),
-            ];
-            rows.extend(namespace_rows);
-            rows.extend(cluster_id.as_ref().map(|id| ("new cluster", format!("{id} (node {} only)", config.node_id))));
-            output::rows(&rows)?;
+    let (mut value, mut rows) = describe_survivor(&config, &survivor);
+    let comparison = compare(&config, &survivor).await;
+    let (archive, archive_rows) = describe_comparison(&comparison);
+    let recommendation = comparison.recommendation();
+    let (name, advice) = describe_recommendation(recommendation);
+    value["archive"] = archive;
+    value["recommendation"] = json!(name);
+    rows.extend(archive_rows);
+    if !accept_loss {
+        rows.push(("recommendation", name.to_owned()));
+        output::record(global.output, &rows, value)?;
+        match recommendation {
+            Recommendation::Salvage => bail!("nothing was changed; {advice}"),
+            _ => bail!("nothing was changed; {advice}; to salvage this node anyway, rerun with --accept-loss"),
         }
     }
-    if cluster_id.is_none() {
-        bail!(
-            "nothing was changed; to proceed, rerun with --accept-loss on the node with the most up-to-date log \
-             (compare the last entries by term, then by index)"
-        );
+
+    if recommendation != Recommendation::Salvage {
+        output::notice(global.output, advice);
     }
+    confirm.ask(&format!(
+        "This starts a new cluster without nodes {:?}. It loses the writes that this node lacks, and {}.",
+        lost_nodes(&config, &survivor),
+        output::plural(survivor.dropped.len(), "namespace")
+    ))?;
+    let interrupted = || format!("salvage did not finish; run it again before starting the node in {directory}");
+    let cluster_id = salvage::force_new_cluster(&config, survivor).await.with_context(interrupted)?;
+    value["cluster_id"] = json!(cluster_id.to_string());
+    rows.push(("new cluster", format!("{cluster_id} (node {} only)", config.node_id)));
+    output::record(global.output, &rows, value)?;
+    output::notice(
+        global.output,
+        "the new cluster starts paused; reconcile it and review its users, then run `dwell cluster resume`",
+    );
     Ok(())
 }
 
-/// Describes which namespaces survive the recovery. Returns JSON for the kept namespaces, JSON for the dropped
-/// namespaces, and table rows for both.
-fn namespaces(survivor: &Survivor) -> (Vec<Value>, Vec<Value>, Vec<(&'static str, String)>) {
-    let (mut kept, mut dropped, mut rows) = (Vec::new(), Vec::new(), Vec::new());
-    for SurvivingNamespace { record, last_index, last_term } in &survivor.kept {
-        let name = &record.name;
-        kept.push(json!({ "name": name, "last_log_index": last_index, "last_log_term": last_term }));
-        rows.push(("namespace kept", format!("{name}: log ends at index {last_index}, term {last_term}")));
+fn lost_nodes(config: &Config, survivor: &Survivor) -> Vec<u64> {
+    survivor.system.members.keys().copied().filter(|member| *member != config.node_id).collect()
+}
+
+fn time(time_ms: u64) -> String {
+    format_time_ms(time_ms.cast_signed())
+}
+
+/// Describes what a salvage keeps and drops, as JSON and as table rows.
+fn describe_survivor(config: &Config, survivor: &Survivor) -> (Value, Rows) {
+    let (system, directory) = (&survivor.system, config.data_dir.display().to_string());
+    let (last_index, last_term) = (system.last_index(), system.last_term());
+    let members: Vec<u64> = system.members.keys().copied().collect();
+    let recovery_point = time(survivor.recovery_point_ms());
+    let lost = lost_nodes(config, survivor);
+    let mut rows = vec![
+        ("node", format!("{}, in {directory}", config.node_id)),
+        ("previous members", format!("{members:?}")),
+        ("last log entry", format!("index {last_index}, term {last_term}")),
+        ("known committed", format!("up to index {}", system.committed_index)),
+        ("latest term", system.term.to_string()),
+        ("recovery point", recovery_point.clone()),
+        ("may be lost", format!("writes confirmed by nodes {lost:?} after the recovery point")),
+    ];
+    let (mut kept, mut dropped) = (Vec::new(), Vec::new());
+    for SurvivingNamespace { record, log } in &survivor.kept {
+        let (name, index, term, point) = (&record.name, log.last_index, log.last_term, time(log.recovery_point_ms));
+        kept.push(json!({ "name": name, "last_log_index": index, "last_log_term": term, "recovery_point": point }));
+        rows.push((
+            "namespace kept",
+            format!("{name}: log ends at index {index}, term {term}; recovery point {point}"),
+        ));
     }
     for record in &survivor.dropped {
         let (name, nodes) = (&record.name, [&record.nodes[..], &record.leaving].concat());
         dropped.push(json!({ "name": name, "node_ids": nodes }));
         rows.push(("namespace dropped", format!("{name}: no complete replica on this node (was on nodes {nodes:?})")));
     }
-    (kept, dropped, rows)
+    let value = json!({
+        "node_id": config.node_id,
+        "data_dir": directory,
+        "members": members,
+        "last_log_index": last_index,
+        "last_log_term": last_term,
+        "committed_index": system.committed_index,
+        "term": system.term,
+        "recovery_point": recovery_point,
+        "namespaces_kept": kept,
+        "namespaces_dropped": dropped,
+        "cluster_id": null,
+    });
+    (value, rows)
+}
+
+/// Describes how the archive compares with the node, as JSON and as table rows.
+fn describe_comparison(comparison: &Comparison) -> (Value, Rows) {
+    let namespaces = match comparison {
+        Comparison::NoArchive => {
+            return (Value::Null, vec![("archive", "not compared, because `archive_url` is not set".to_owned())]);
+        }
+        Comparison::Failed(error) => {
+            return (json!({ "error": error.to_string() }), vec![("archive", format!("not compared: {error}"))]);
+        }
+        Comparison::Namespaces(namespaces) => namespaces,
+    };
+    let (mut values, mut rows) = (Vec::new(), Rows::new());
+    for (name, result) in namespaces {
+        let (mut value, text) = match result {
+            Ok(compared) => describe_namespace(compared),
+            Err(error) => (json!({ "error": error.to_string() }), format!("not compared: {error}")),
+        };
+        value["name"] = json!(name);
+        values.push(value);
+        rows.push(("archive", format!("{name}: {text}")));
+    }
+    (json!({ "namespaces": values }), rows)
+}
+
+fn describe_namespace(Compared { newer, archive }: &Compared) -> (Value, String) {
+    let (newer, verdict) = match newer {
+        Newer::Archive => (Some("archive"), "newer than this node"),
+        Newer::Survivor => (Some("node"), "older than this node"),
+        Newer::Neither => (None, "the same as this node"),
+    };
+    let value = json!({
+        "newer": newer,
+        "last_log_index": archive.map(|end| end.last_index),
+        "until": archive.map(|end| time(end.time_ms)),
+    });
+    match archive {
+        Some(end) => (value, format!("{verdict}; ends at index {}, {}", end.last_index, time(end.time_ms))),
+        None => (value, "not archived".to_owned()),
+    }
+}
+
+/// Returns a recommendation's name and its advice.
+fn describe_recommendation(recommendation: Recommendation) -> (&'static str, &'static str) {
+    match recommendation {
+        Recommendation::Archive => {
+            ("archive", "the archive is newer than this node, so restore it with `dwell backup restore`")
+        }
+        Recommendation::Salvage => (
+            "salvage",
+            "rerun with --accept-loss on the node with the most up-to-date log (compare the last entries by term, then \
+             by index)",
+        ),
+        Recommendation::Mixed => (
+            "mixed",
+            "the archive is newer for only some namespaces, so combine it with this node as in \
+             docs/operations/recovery.md",
+        ),
+        Recommendation::Unknown => {
+            ("unknown", "the archive could not be compared and may be newer, so correct that and repeat the dry run")
+        }
+    }
 }
