@@ -34,6 +34,7 @@ mod placement;
 mod point_in_time;
 mod push;
 mod recall_races;
+mod recovery_point;
 mod replica_lifecycle;
 mod rolling_restart;
 mod s3;
