@@ -2,7 +2,7 @@
 
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Command, Machine, ResumeNamespace};
+use dwell_machine::{Command, Identify, Machine, ResumeNamespace};
 use dwell_proto::v1;
 
 use crate::auth::Requirement;
@@ -30,6 +30,9 @@ impl PauseHandler {
         call: &CallContext,
         _: v1::GetPauseStatusRequest,
     ) -> Result<v1::GetPauseStatusResponse, RequestError> {
+        if call.consistency() == Consistency::Linearizable {
+            self.record_accepted_loss().await?;
+        }
         let permit = self.executor.read_permit(call.consistency()).await?;
         let (now_ms, caller) = (self.clock.now_ms(), call.caller.clone());
         let read = permit.read(move |machine, store| {
@@ -45,10 +48,20 @@ impl PauseHandler {
         _: &CallContext,
         _: v1::ResumeNamespaceRequest,
     ) -> Result<v1::ResumeNamespaceResponse, RequestError> {
+        self.record_accepted_loss().await?;
         let is_paused = self.executor.group().read(Consistency::Linearizable, Machine::is_paused).await?;
         if is_paused {
             self.executor.execute(Command::ResumeNamespace(ResumeNamespace {})).await?;
         }
         Ok(v1::ResumeNamespaceResponse { resumed: is_paused })
+    }
+
+    /// Waits for the pause that an accepted data loss may start. It starts with the leader's first proposal, which a
+    /// read could otherwise overtake.
+    async fn record_accepted_loss(&self) -> Result<(), RequestError> {
+        if self.executor.group().recovery().gate().accepted_loss().term().is_some() {
+            self.executor.propose(Command::Identify(Identify::default())).await?;
+        }
+        Ok(())
     }
 }
