@@ -17,6 +17,7 @@ pub(crate) mod publish;
 mod mutation;
 pub(crate) mod storage_limits;
 mod schedule;
+mod suspension;
 pub(crate) mod admin;
 pub(crate) mod tick;
 mod pause;
@@ -92,8 +93,8 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::Ack(command) => settle::ack(step, &command),
         Command::Nack(command) => settle::nack(step, &command),
         Command::Extend(command) => settle::extend(step, &command),
-        Command::Release(release) => tick::run(step, system.users, release.limit as usize),
-        Command::ResumeNamespace(_) => pause::resume(step, system.users),
+        Command::Release(release) => tick::run(step, release.limit as usize),
+        Command::ResumeNamespace(_) => pause::resume(step),
         Command::DeclareQueue(command) => declare_queue::declare(step, command),
         Command::UpdateQueue(command) => declare_queue::update(step, &command),
         Command::DeleteQueue(command) => delete_queue::delete(step, command),
@@ -111,7 +112,8 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::DeclareSchedule(command) => schedule::declare(step, *command),
         Command::DeleteSchedule(command) => schedule::delete(step, &command),
         Command::ControlSchedule(command) => schedule::control(step, &command),
-        Command::FireSchedules(command) => firing::fire_pending(step, system.users, command.turn),
+        Command::SetSuspension(command) => Ok(suspension::set(step, &command)),
+        Command::FireSchedules(command) => firing::fire_pending(step, command.turn),
         Command::SetStorageLimits(limits) => storage_limits::set(step, limits),
         Command::Identify(command) => Ok(step.meta.identify(&command)),
         Command::RequestErasure(()) => Ok(step.meta.request_erasure(step.clock)),

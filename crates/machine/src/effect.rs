@@ -24,6 +24,8 @@ pub enum Effect {
     /// The queue's entry in [`Machine::push_queues`](crate::Machine::push_queues) has changed. This precedes the
     /// deliveries to which the change applies.
     PushChanged { queue: u64 },
+    /// A user declared a schedule or set a push URL, so the leader must check that user's access again.
+    WorkDeclared,
     /// Warn that an `x-delay` header had no effect. Emitted once per queue.
     DelayIgnored { queue: String },
     /// Warn that a due message could not be routed, and is retained in its exchange's holding queue.

@@ -62,6 +62,7 @@ pub use machine::fullness::{Fullness, LimitUse, QueueLimit};
 pub use machine::growth::Growth;
 pub use machine::history::{HistoryCoverage, HistoryLink, HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};
+pub use machine::owned_work::{OwnedWork, WorkAction};
 pub use machine::pause::PauseStatus;
 pub use machine::push::PushQueue;
 pub use machine::restore::{bootstrap_namespace, read_recovery_point_ms, rebootstrap};

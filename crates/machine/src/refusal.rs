@@ -1,6 +1,6 @@
 //! The reasons for which the state machine refuses a command.
 
-use crate::command::InvalidCombination;
+use crate::command::{InvalidCombination, Suspension, WorkKind};
 
 /// The reason that a command was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -123,6 +123,8 @@ pub enum Refusal {
     ScheduleDiffers { schedule: String },
     #[error("schedule `{schedule}` has changed since it was read; read it again and repeat the change")]
     ScheduleChanged { schedule: String },
+    #[error("schedule `{schedule}` is suspended, because {}", .suspension.explain(WorkKind::Schedule, .owner))]
+    ScheduleSuspended { schedule: String, owner: String, suspension: Suspension },
     #[error("the namespace has reached its limit of {limit} schedules")]
     TooManySchedules { limit: usize },
     #[error("{reason}")]

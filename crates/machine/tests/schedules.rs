@@ -49,6 +49,17 @@ impl Node {
         self.apply(Command::ControlSchedule(ControlSchedule { schedule: "s".into(), control: control.into() }));
     }
 
+    /// Sets the suspension of the schedule, provided that `ann` with this ID owns it.
+    fn suspend(&mut self, id: u64, suspension: Option<Suspension>) {
+        let (owner, suspension) = (Owner { name: "ann".into(), id }, suspension.map(i32::from));
+        let kind = WorkKind::Schedule.into();
+        self.apply(Command::SetSuspension(SetSuspension { kind, name: "s".into(), owner, suspension }));
+    }
+
+    fn declare_as_ann(&mut self, id: u64, definition: &ScheduleDefinition) {
+        self.apply(declare(definition).scoped_to_user("ann").with_owner_id(id));
+    }
+
     fn receive(&mut self, queue: &str) -> Vec<Lease> {
         let receive = Receive { queue: queue.into(), messages_max: 1, lease_timeout_ms: 60_000, bytes_max: 1 << 20 };
         let Reply::Received { deliveries, .. } = self.apply(Command::Receive(receive)) else { panic!("wrong reply") };
@@ -450,23 +461,60 @@ fn a_declaration_can_pause_a_schedule_but_never_resumes_it() {
     }
 }
 
+const REMOVED: Option<Suspension> = Some(Suspension::OwnerRemoved);
+
 #[test]
-fn a_finished_schedule_is_not_counted_as_forbidden() {
-    let mut node = Node::new(&limited(1));
-    node.advance(1000);
-    node.control(ScheduleControl::Forbid);
-    assert_eq!((node.view().paused, node.machine.schedules_forbidden()), (true, 0));
+fn a_suspended_schedule_can_be_neither_resumed_nor_triggered_even_if_it_has_finished() {
+    for (definition, counted) in [(every(1000), 1), (limited(1), 0)] {
+        let mut node = Node::new(&definition);
+        node.declare_as_ann(1, &definition);
+        node.advance(1000);
+        node.suspend(1, REMOVED);
+        node.suspend(1, Some(Suspension::PermissionLost));
+        assert_eq!((node.advance(1000), node.machine.schedules_forbidden()), (vec![], counted));
+        for control in [ScheduleControl::Resume, ScheduleControl::Trigger] {
+            let command = Command::ControlSchedule(ControlSchedule { schedule: "s".into(), control: control.into() });
+            let replies = node.machine.apply(&mut node.store, node.now_ms, vec![command]).unwrap().replies;
+            assert!(matches!(replies[0], Reply::Refused(Refusal::ScheduleSuspended { .. })), "{replies:?}");
+        }
+    }
 }
 
 #[test]
-fn a_forbidden_schedule_is_counted_until_a_user_pauses_or_resumes_it() {
+fn a_suspension_applies_only_to_the_owner_that_was_checked() {
     let mut node = Node::new(&every(1000));
-    for control in [ScheduleControl::Resume, ScheduleControl::Pause] {
-        node.control(ScheduleControl::Forbid);
-        node.control(ScheduleControl::Forbid);
-        node.apply(declare(&every(2000)));
-        assert_eq!((node.view().paused, node.machine.schedules_forbidden()), (true, 1));
-        node.control(control);
-        assert_eq!(node.machine.schedules_forbidden(), 0);
+    node.declare_as_ann(2, &every(1000));
+    node.suspend(1, REMOVED);
+    assert_eq!(node.advance(1000), [Stored]);
+    node.suspend(2, REMOVED);
+    node.suspend(1, None);
+    assert_eq!(node.advance(1000), []);
+    let problems = Inspector::new(&node.machine).schedule(&node.view());
+    assert_eq!(problems, [Problem::ScheduleSuspended(Suspension::OwnerRemoved, "ann".into())]);
+}
+
+#[test]
+fn the_end_of_a_suspension_resumes_a_schedule_unless_a_user_has_paused_it() {
+    let endings: [fn(&mut Node); 3] = [
+        |node| node.suspend(1, None),
+        |node| node.declare_as_ann(2, &every(1000)),
+        |node| node.declare_as_ann(2, &every(500)),
+    ];
+    for end in endings {
+        for paused_at in ["never", "before", "during"] {
+            let mut node = Node::new(&every(1000));
+            node.declare_as_ann(1, &every(1000));
+            if paused_at == "before" {
+                node.control(ScheduleControl::Pause);
+            }
+            node.suspend(1, REMOVED);
+            if paused_at == "during" {
+                node.control(ScheduleControl::Pause);
+            }
+            assert_eq!((node.advance(5600), node.view().paused), (vec![], true));
+            end(&mut node);
+            assert_eq!((node.view().suspension, node.machine.schedules_forbidden()), (None, 0));
+            assert_eq!(node.advance(400).len(), usize::from(paused_at == "never"), "{paused_at}");
+        }
     }
 }

@@ -7,12 +7,11 @@ use super::error::ApplyResult;
 use super::step::Step;
 use super::tick;
 use crate::reply::Reply;
-use crate::state::Users;
 use crate::store::Store;
 
 /// Resumes deliveries and timers.
 #[cold]
-pub fn resume(step: &mut Step<'_, impl Store>, users: &Users) -> ApplyResult {
+pub fn resume(step: &mut Step<'_, impl Store>) -> ApplyResult {
     if !step.meta.is_paused() {
         return Ok(Reply::Done);
     }
@@ -27,7 +26,7 @@ pub fn resume(step: &mut Step<'_, impl Store>, users: &Users) -> ApplyResult {
         }
     }
     // Release overdue messages before dispatching those that were published during the pause.
-    let reply = tick::run(step, users, 0);
+    let reply = tick::run(step, 0);
     step.scratch.unblocked.append(&mut step.scratch.suspended);
     reply
 }

@@ -4,7 +4,8 @@ pub(crate) mod firing;
 
 use super::error::ApplyResult;
 use super::step::Step;
-use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, ScheduleControl};
+use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, Owner, ScheduleControl, Suspension};
+use crate::effect::Effect;
 use crate::record::FiringRecord;
 use crate::recurrence::parse_timetable;
 use crate::refusal::Refusal;
@@ -20,11 +21,11 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
     if let Some(id) = existing {
         let row = step.schedules[id].row();
         if row.definition.is_equivalent(&command.definition) {
-            // Redeclaring a schedule transfers ownership to the declaring user. This lets the schedule fire again if
-            // its previous owner's account was deleted.
-            if row.owner != command.owner {
-                step.schedule_handler().set_owner(id, command.owner);
+            let owner = Owner { name: command.owner, id: command.owner_id };
+            if row.owner() != owner {
+                step.schedule_handler().set_owner(id, owner);
             }
+            on_declared(step, id);
             if command.paused && command.replace {
                 pause_or_resume(step, id, ScheduleControl::Pause);
             }
@@ -54,10 +55,38 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
         firing::report(step, id, FiringRecord { due_ms, fired_ms, skipped: true, ..FiringRecord::default() });
         step.schedules[id].write(step.store);
     }
+    on_declared(step, id);
     if paused {
         pause_or_resume(step, id, ScheduleControl::Pause);
     }
     Ok(Reply::ScheduleDeclared { created: existing.is_none() })
+}
+
+/// Lifts any suspension, because the declaring user was authorized and is now the owner.
+fn on_declared(step: &mut Step<'_, impl Store>, id: u64) {
+    let row = step.schedules[id].row();
+    if row.suspension.is_some() || row.forbidden {
+        set_suspension(step, id, None);
+    }
+    if !step.schedules[id].row().owner.is_empty() {
+        step.emit(Effect::WorkDeclared);
+    }
+}
+
+/// Suspends a schedule, or lifts its suspension. A schedule that a user has paused stays paused.
+pub fn set_suspension(step: &mut Step<'_, impl Store>, id: u64, suspension: Option<Suspension>) {
+    step.schedules.set_suspension(id, suspension);
+    let schedule = &step.schedules[id];
+    let row = schedule.row();
+    match suspension {
+        // A finished schedule misses no firing, so it needs no alert, and is still removed in time.
+        Some(_) if !row.paused && !schedule.is_finished() => {
+            step.schedules.set_forbidden(id, true);
+            set_paused(step, id, true);
+        }
+        None if row.forbidden => pause_or_resume(step, id, ScheduleControl::Resume),
+        _ => schedule.write(step.store),
+    }
 }
 
 /// Deletes a schedule.
@@ -70,6 +99,13 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: &DeleteSchedule) -> Appl
 /// Pauses, resumes or triggers a schedule.
 pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> ApplyResult {
     let id = step.schedules.resolve(&command.schedule)?;
+    let row = step.schedules[id].row();
+    if let Some(suspension) = Suspension::from_stored(row.suspension)
+        && command.control() != ScheduleControl::Pause
+    {
+        let (schedule, owner) = (row.name.clone(), row.owner.clone());
+        return Err(Refusal::ScheduleSuspended { schedule, owner, suspension }.into());
+    }
     match command.control() {
         ScheduleControl::Trigger => {
             let firing = firing::fire(step, id, 0)?;
@@ -77,17 +113,18 @@ pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> Ap
             return Ok(Reply::Triggered { firing });
         }
         ScheduleControl::Resume if !step.schedules[id].row().paused => {}
-        ScheduleControl::Forbid if step.schedules[id].row().paused => {}
         control => pause_or_resume(step, id, control),
     }
     Ok(Reply::Done)
 }
 
 fn pause_or_resume(step: &mut Step<'_, impl Store>, id: u64, control: ScheduleControl) {
+    step.schedules.set_forbidden(id, false);
+    set_paused(step, id, control == ScheduleControl::Pause);
+}
+
+fn set_paused(step: &mut Step<'_, impl Store>, id: u64, paused: bool) {
     let now_ms = step.clock.now_ms();
-    // A finished schedule misses no firing, so it needs no alert.
-    let is_forbidden = control == ScheduleControl::Forbid && !step.schedules[id].is_finished();
-    step.schedules.modify(id).set_paused(control != ScheduleControl::Resume);
-    step.schedules.set_forbidden(id, is_forbidden);
+    step.schedules.modify(id).set_paused(paused);
     step.schedule_handler().plan(id, now_ms);
 }

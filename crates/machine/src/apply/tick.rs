@@ -12,7 +12,7 @@ use super::topology::{cleanup, delete_queue, policy};
 use crate::limits::RELEASE_STEP_MAX;
 use crate::record::ForgetRecord;
 use crate::reply::Reply;
-use crate::state::{DedupeIndex, State, TimerRow, Users};
+use crate::state::{DedupeIndex, State, TimerRow};
 use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode, key, malformed};
 
 /// The cost of deleting one cached reply for an idempotent producer, in bytes. It is charged to the work budget.
@@ -22,7 +22,7 @@ const COST_PER_SWEPT: usize = 20;
 
 /// Fires due timers, expires messages and runs cleanup until the log entry's work budget is used up. Use
 /// [`next_due_ms`] to find out whether work remains. `requested_limit` is [`crate::Release::limit`].
-pub fn run(step: &mut Step<'_, impl Store>, users: &Users, requested_limit: usize) -> ApplyResult {
+pub fn run(step: &mut Step<'_, impl Store>, requested_limit: usize) -> ApplyResult {
     dispatch::catch_up(step)?;
     policy::resume(step);
     let mut limit = RELEASE_STEP_MAX;
@@ -31,10 +31,10 @@ pub fn run(step: &mut Step<'_, impl Store>, users: &Users, requested_limit: usiz
         limit = limit.min(requested_limit);
     }
     if step.meta.is_paused() {
-        run_paused(step, users, limit)?;
+        run_paused(step, limit)?;
         return Ok(Reply::Done);
     }
-    limit -= fire_timers(step, users, limit)?;
+    limit -= fire_timers(step, limit)?;
     limit -= lease_expiry::run(step, limit)?;
     limit -= session::expire(step, limit)?;
     // Finish routing dead letters and due messages first. Otherwise, the cleanup of deleted queues could remove those
@@ -48,9 +48,9 @@ pub fn run(step: &mut Step<'_, impl Store>, users: &Users, requested_limit: usiz
 /// Does the work that a pause must not delay: returns the messages whose leases the restore invalidated, so that they
 /// can be recalled, ends the sessions that would lock out new consumers, and deletes the rows of removed messages.
 #[cold]
-fn run_paused(step: &mut Step<'_, impl Store>, users: &Users, mut limit: usize) -> StoreResult<()> {
+fn run_paused(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()> {
     if step.queues.any_deferred() {
-        finish_routing(step, users, limit)?;
+        finish_routing(step, limit)?;
     }
     limit -= lease_expiry::run(step, limit)?;
     limit -= session::expire(step, limit)?;
@@ -67,7 +67,7 @@ fn run_paused(step: &mut Step<'_, impl Store>, users: &Users, mut limit: usize) 
 
 /// Examines up to `limit` timers of a paused namespace, and fires only those of deferred routing. Until then, their
 /// messages are in no queue and cannot be recalled.
-fn finish_routing(step: &mut Step<'_, impl Store>, users: &Users, limit: usize) -> StoreResult<()> {
+fn finish_routing(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<()> {
     let Some(pause) = &step.meta.row().pause else { return Ok(()) };
     let rows = step.timers.elapsed_from(step.store, step.clock, &pause.routing_from, limit)?;
     for row in rows {
@@ -75,7 +75,7 @@ fn finish_routing(step: &mut Step<'_, impl Store>, users: &Users, limit: usize) 
         pause.routing_from = key::successor(&row.timer.key());
         if row.timer.kind == TimerKind::Death {
             step.store.delete(row.table, &row.timer.key());
-            fire(step, users, row)?;
+            fire(step, row)?;
         }
     }
     Ok(())
@@ -105,7 +105,7 @@ pub fn next_due_ms(state: &State) -> Option<u64> {
 }
 
 /// Fires up to `limit` timers and releases in the order of their deadlines, and returns their number.
-fn fire_timers(step: &mut Step<'_, impl Store>, users: &Users, limit: usize) -> StoreResult<usize> {
+fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usize> {
     let (mut fired, may_be_due) = (0, step.timers.may_be_due(step.clock));
     for row in step.timers.due(step.store, step.clock, limit)? {
         fired += release_before(step, Some(row.in_cluster_time(step.clock)), limit - fired)?;
@@ -122,7 +122,7 @@ fn fire_timers(step: &mut Step<'_, impl Store>, users: &Users, limit: usize) -> 
         if may_be_early && cluster_time::claim_window(step.store, step.queues, step.schedules, row.timer) {
             step.timers.put_window(step.store, row.timer, row.value);
         } else {
-            fire(step, users, row)?;
+            fire(step, row)?;
         }
     }
     fired += release_before(step, None, limit - fired)?;
@@ -157,7 +157,7 @@ fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, li
     Ok(released)
 }
 
-fn fire(step: &mut Step<'_, impl Store>, users: &Users, TimerRow { timer, table, value }: TimerRow) -> StoreResult<()> {
+fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: TimerRow) -> StoreResult<()> {
     match timer.kind {
         TimerKind::Release => return Err(malformed(table, &timer.key())),
         TimerKind::Expire => ttl_expiry::on_timer(step, timer, decode(table, value)?)?,
@@ -170,7 +170,7 @@ fn fire(step: &mut Step<'_, impl Store>, users: &Users, TimerRow { timer, table,
             let deleted = step.producers.expire(step.store, step.timers, step.clock, &name, timer.sequence)?;
             step.budget.charge_background(0, 0, deleted * OUTCOME_BYTES);
         }
-        TimerKind::Schedule => firing::on_timer(step, users, timer.queue, timer.at_ms)?,
+        TimerKind::Schedule => firing::on_timer(step, timer.queue, timer.at_ms)?,
         TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue)?,
         TimerKind::Throttle => throttle::on_queue_timer(step, timer.queue),
         TimerKind::Group => throttle::on_group_timer(step, timer)?,

@@ -1,7 +1,7 @@
 //! Handlers for queues, exchanges, bindings and policies.
 
 mod queue_type;
-mod push;
+pub(super) mod push;
 mod effective_settings;
 pub(crate) mod policy;
 pub(crate) mod declare_queue;

@@ -14,6 +14,7 @@ use super::policy::{DeletePolicy, Policy, SetDefaultQueueType};
 use super::queue::{DeclareQueue, DeleteQueue, UpdateQueue};
 use super::schedule::{ControlSchedule, DeclareSchedule, DeleteSchedule, FireSchedules};
 use super::storage_limits::StorageLimits;
+use super::suspension::SetSuspension;
 use super::time::SetClusterTime;
 use super::time_zones::RenewTimeZones;
 use super::user::{PutUser, RemoveUser, SetWriteGrants, SyncExternalUser};
@@ -116,6 +117,8 @@ pub enum Command {
     Demand(Demand),
     #[prost(message, tag = "65")]
     DeleteProducer(DeleteProducer),
+    #[prost(message, tag = "66")]
+    SetSuspension(SetSuspension),
     #[prost(message, tag = "70")]
     SetStorageLimits(StorageLimits),
     /// Asks every node to erase deleted data from its files.

@@ -6,8 +6,8 @@ use super::setting_text::{choice, duration};
 
 /// The push settings of a queue, with defaults filled in by the server.
 ///
-/// Only a command has `secret` and `owner`. They are stored apart from the settings, so that no comparison or view of
-/// settings can reveal a secret.
+/// Only a command has `secret` and the fields about the owner. They are stored apart from the settings, so that no
+/// comparison or view of settings can reveal a secret.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PushSettings {
     /// The destination.
@@ -34,6 +34,12 @@ pub struct PushSettings {
     /// The user who sends the command, or empty if authentication is disabled.
     #[prost(string, tag = "8")]
     pub owner: String,
+    /// That user's [ID](crate::UserRecord::id).
+    #[prost(uint64, tag = "9")]
+    pub owner_id: u64,
+    /// Whether an update makes that user the owner even if the URL stays the same.
+    #[prost(bool, tag = "10")]
+    pub take_ownership: bool,
 }
 
 impl PushSettings {

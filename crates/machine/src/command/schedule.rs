@@ -15,15 +15,18 @@ pub struct DeclareSchedule {
     /// Whether to replace an existing schedule whose definition differs. If `false`, such a conflict is an error.
     #[prost(bool, tag = "3")]
     pub replace: bool,
-    /// The user who declares the schedule, or empty if authentication is disabled. The schedule fires only while this
-    /// user exists.
+    /// The user who declares the schedule, or empty if authentication is disabled. The user becomes its
+    /// [owner](crate::Owner), which lifts any suspension.
     #[prost(string, tag = "5")]
     pub owner: String,
+    /// That user's [ID](crate::UserRecord::id).
+    #[prost(uint64, tag = "8")]
+    pub owner_id: u64,
     /// The [revision](ScheduleDefinition::revision) that the existing definition must have to be replaced. If set, a
     /// missing schedule is not created.
     #[prost(fixed64, optional, tag = "6")]
     pub if_revision: Option<u64>,
-    /// Whether to pause a new schedule or, with `replace`, an existing one. A declaration never resumes a schedule.
+    /// Whether to pause a new schedule or, with `replace`, an existing one. No declaration undoes a user's pause.
     #[prost(bool, tag = "7")]
     pub paused: bool,
 }
@@ -177,8 +180,6 @@ pub enum ScheduleControl {
     Resume = 1,
     /// Fires once immediately, even if the schedule is paused. Regular due times are not affected.
     Trigger = 2,
-    /// Pauses the schedule because its owner may no longer publish to its target.
-    Forbid = 3,
 }
 
 impl ScheduleDefinition {

@@ -1,6 +1,7 @@
 //! Associates commands and producer IDs with the user who sent them.
 
 use super::kind::Command;
+use super::push::PushSettings;
 use super::queue::{DeclareQueue, UpdateQueue};
 
 impl Command {
@@ -13,16 +14,32 @@ impl Command {
         if let Some(owner) = self.owner_mut() {
             user.clone_into(owner);
         }
-        if let Command::DeclareQueue(DeclareQueue { settings, .. }) | Command::UpdateQueue(UpdateQueue { settings, .. }) =
-            &mut self
-            && let Some(push) = &mut settings.push
-        {
+        if let Some(push) = self.push_mut() {
             user.clone_into(&mut push.owner);
         }
         if let Some(actor) = self.actor_mut() {
             user.clone_into(actor);
         }
         self
+    }
+
+    /// Records the ID of the user who sends the command, if it declares a schedule or has push settings.
+    pub fn with_owner_id(mut self, id: u64) -> Command {
+        if let Command::DeclareSchedule(declare) = &mut self {
+            declare.owner_id = id;
+        }
+        if let Some(push) = self.push_mut() {
+            push.owner_id = id;
+        }
+        self
+    }
+
+    fn push_mut(&mut self) -> Option<&mut PushSettings> {
+        match self {
+            Command::DeclareQueue(DeclareQueue { settings, .. })
+            | Command::UpdateQueue(UpdateQueue { settings, .. }) => settings.push.as_deref_mut(),
+            _ => None,
+        }
     }
 
     /// Returns the user whom the history names, or `None` if the command does not act on stored messages.

@@ -5,7 +5,7 @@
 
 use super::core::Machine;
 use super::views::{ExchangeView, QueueView, ScheduleView};
-use crate::command::{Binding, DestinationKind, Overflow};
+use crate::command::{Binding, DestinationKind, Overflow, Suspension, WorkKind};
 use crate::routing::Headers;
 use crate::state::State;
 
@@ -21,9 +21,12 @@ pub enum Problem {
     /// A schedule has fired as often as its definition allows. Contains the limit.
     #[error("the schedule has reached its firing limit of {0}; raise the limit, or delete the schedule to start again")]
     FiringLimit(u32),
-    /// The user who owns a schedule was removed. Contains the user's name.
-    #[error("the schedule's owner `{0}` was removed; the schedule will not fire until another user redeclares it")]
-    Orphaned(String),
+    /// A schedule is suspended. Contains the reason and the owner's name.
+    #[error("the schedule is suspended, because {}", .0.explain(WorkKind::Schedule, .1))]
+    ScheduleSuspended(Suspension, String),
+    /// A queue's push is suspended. Contains the reason and the owner's name.
+    #[error("push is suspended, because {}", .0.explain(WorkKind::Push, .1))]
+    PushSuspended(Suspension, String),
     /// A schedule's messages cannot reach any queue.
     #[error("the schedule cannot publish because {0}")]
     Firings(DeadEnd),
@@ -93,7 +96,7 @@ impl Inspector<'_> {
         Inspector { state: &machine.state, budget: INSPECTION_COST_MAX }
     }
 
-    /// Checks a queue's dead-letter configuration and returns any problems found.
+    /// Checks a queue's dead-letter configuration and its push, and returns any problems found.
     pub fn queue(&mut self, queue: &QueueView) -> Vec<Problem> {
         let retained = (queue.counts.retained > 0).then_some(Problem::Retained(queue.counts.retained));
         // Only AMQP queues discard failures without being asked to.
@@ -101,7 +104,8 @@ impl Inspector<'_> {
         let discards = settings.amqp.is_some() && settings.failed.is_none() && settings.dead_letter.is_none();
         let drops_exhausted = settings.attempts_max != 0 && discards;
         let exhausted = drops_exhausted.then_some(Problem::ExhaustedLost);
-        self.dead_letter_route(queue).into_iter().chain(exhausted).chain(retained).collect()
+        let suspended = queue.push_suspension.map(|it| Problem::PushSuspended(it, queue.push_owner.clone()));
+        self.dead_letter_route(queue).into_iter().chain(exhausted).chain(retained).chain(suspended).collect()
     }
 
     fn dead_letter_route(&mut self, queue: &QueueView) -> Option<Problem> {
@@ -147,8 +151,8 @@ impl Inspector<'_> {
             Some(0) => Some(Problem::FiringLimit(schedule.definition.firings_max)),
             _ => is_finished(schedule).then_some(Problem::NeverDue),
         };
-        let orphaned = self.state.users.is_removed(&schedule.owner).then(|| Problem::Orphaned(schedule.owner.clone()));
-        never_due.into_iter().chain(orphaned).chain(self.firings(schedule)).collect()
+        let suspended = schedule.suspension.map(|it| Problem::ScheduleSuspended(it, schedule.owner.clone()));
+        never_due.into_iter().chain(suspended).chain(self.firings(schedule)).collect()
     }
 
     /// Checks an existing schedule for configuration problems. No problems are reported for a schedule that has

@@ -1,7 +1,7 @@
 //! Lists the queues that the leader must push.
 
 use super::core::Machine;
-use crate::command::{PushSecret, PushSettings};
+use crate::command::{Owner, PushSecret, PushSettings, Suspension};
 
 /// A queue with push settings. No other view contains secrets, and this one must never reach a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,8 +12,10 @@ pub struct PushQueue {
     pub name: String,
     /// The push settings.
     pub settings: PushSettings,
-    /// The user who last set them, or empty if authentication was disabled.
-    pub owner: String,
+    /// The user who set the URL.
+    pub owner: Owner,
+    /// The reason why the queue must not be pushed.
+    pub suspension: Option<Suspension>,
     /// The signing secrets, newest first.
     pub secrets: Vec<PushSecret>,
 }
@@ -21,11 +23,19 @@ pub struct PushQueue {
 impl Machine {
     /// Returns the queues that have push settings.
     pub fn push_queues(&self) -> Vec<PushQueue> {
-        let view = |&id: &u64| {
-            let queue = &self.state.queues[id];
-            let (settings, record) = (queue.settings().push.as_deref()?.clone(), queue.push_record()?.clone());
-            Some(PushQueue { id, name: queue.name.clone(), settings, owner: record.owner, secrets: record.secrets })
-        };
-        self.state.queues.pushed().iter().filter_map(view).collect()
+        self.state.queues.pushed().iter().filter_map(|id| self.push_queue(*id)).collect()
+    }
+
+    pub(super) fn push_queue(&self, id: u64) -> Option<PushQueue> {
+        let queue = &self.state.queues[id];
+        let record = queue.push_record()?;
+        Some(PushQueue {
+            id,
+            name: queue.name.clone(),
+            settings: queue.settings().push.as_deref()?.clone(),
+            owner: record.owner(),
+            suspension: Suspension::from_stored(record.suspension),
+            secrets: record.secrets.clone(),
+        })
     }
 }

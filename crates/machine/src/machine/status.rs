@@ -159,7 +159,7 @@ impl Machine {
         self.state.schedules.pending_count()
     }
 
-    /// Returns the number of schedules that were paused because their owners lack permission.
+    /// Returns the number of schedules that a suspension has paused.
     pub fn schedules_forbidden(&self) -> usize {
         self.state.schedules.forbidden_count()
     }

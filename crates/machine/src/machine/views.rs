@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::core::Machine;
-use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition};
+use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition, Suspension};
 use crate::record::{AppliedPolicies, Counts, FiringRecord, QueueKind, Totals};
 use crate::state::{Clock, Exchange, Queue, Schedule, State};
 use crate::store::{Store, StoreRead, StoreResult};
@@ -40,8 +40,10 @@ pub struct QueueView {
     pub is_delay_queue: bool,
     /// Whether the queue has a signing secret.
     pub push_signed: bool,
-    /// The user who last set the push settings, if any.
+    /// The user who set the push URL, if any.
     pub push_owner: String,
+    /// The reason why the queue must not be pushed for that user.
+    pub push_suspension: Option<Suspension>,
     /// The size of the message history.
     pub history_bytes: u64,
     /// The number of consumers, including disconnected consumers whose sessions have not timed out yet. After a
@@ -147,8 +149,8 @@ pub struct ScheduleView {
     pub created_at_ms: u64,
     /// The user who last declared the schedule, or empty if authentication was disabled.
     pub owner: String,
-    /// The cluster time since which the schedule has had this owner.
-    pub owned_since_ms: u64,
+    /// The reason why the schedule must not fire for that user.
+    pub suspension: Option<Suspension>,
     /// The most recent firings, oldest first.
     pub history: Vec<FiringRecord>,
     /// The next due times.
@@ -169,7 +171,7 @@ impl ScheduleView {
             skipped: row.skipped,
             created_at_ms: row.created_at_ms,
             owner: row.owner.clone(),
-            owned_since_ms: row.created_at_ms.max(row.transferred_at_ms),
+            suspension: Suspension::from_stored(row.suspension),
             history: Vec::new(),
             upcoming: Vec::new(),
         }
@@ -243,6 +245,7 @@ impl Machine {
             is_delay_queue: queue.may_delay() && (queue.settings().message_ttl_ms > 0 || queue.totals.expired > 0),
             push_signed: queue.push_record().is_some_and(|push| !push.secrets.is_empty()),
             push_owner: queue.push_record().map(|push| push.owner.clone()).unwrap_or_default(),
+            push_suspension: queue.push_record().and_then(|push| Suspension::from_stored(push.suspension)),
             history_bytes: queue.history.row().bytes,
             consumers: queue.roster.reported_count(),
             created_at_ms: queue.created_at_ms,

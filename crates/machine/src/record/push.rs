@@ -1,14 +1,26 @@
 //! The stored credentials of a push queue.
 
-use crate::command::PushSecret;
+use crate::command::{Owner, PushSecret, Suspension};
 
 /// The user on whose behalf a queue is pushed, and the secrets that sign its requests.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct PushRecord {
-    /// The user who last set the push settings, or empty if authentication was disabled.
+    /// The user who set the URL, or empty if authentication was disabled.
     #[prost(string, tag = "1")]
     pub owner: String,
     /// At most two secrets, newest first.
     #[prost(message, repeated, tag = "2")]
     pub secrets: Vec<PushSecret>,
+    /// The owner's [ID](crate::UserRecord::id).
+    #[prost(uint64, tag = "3")]
+    pub owner_id: u64,
+    /// The reason why the queue must not be pushed for its owner.
+    #[prost(enumeration = "Suspension", optional, tag = "4")]
+    pub suspension: Option<i32>,
+}
+
+impl PushRecord {
+    pub fn owner(&self) -> Owner {
+        Owner { name: self.owner.clone(), id: self.owner_id }
+    }
 }

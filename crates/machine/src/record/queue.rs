@@ -100,6 +100,9 @@ pub(crate) struct MetaRecord {
     /// The ID of the latest request for erasure, or 0.
     #[prost(uint64, tag = "105")]
     pub erasure_request_id: u64,
+    /// The ID of the most recently created user.
+    #[prost(uint64, tag = "45")]
+    pub last_user: u64,
 }
 
 impl MetaRecord {

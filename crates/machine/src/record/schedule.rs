@@ -2,7 +2,7 @@
 
 use prost::{Enumeration, Message};
 
-use crate::command::ScheduleDefinition;
+use crate::command::{Owner, ScheduleDefinition, Suspension};
 
 /// A row of [`crate::Table::Schedules`].
 #[derive(Clone, PartialEq, Message)]
@@ -65,9 +65,21 @@ pub(crate) struct ScheduleRecord {
     /// The current delay between the retries of a failed firing, or 0 if no firing awaits a retry.
     #[prost(uint64, tag = "31")]
     pub backoff_ms: u64,
-    /// Whether the schedule was paused for lack of permission, and no user has paused or resumed it since.
+    /// Whether a suspension paused the schedule, and no user has paused it since. It then resumes when that is lifted.
     #[prost(bool, tag = "32")]
     pub forbidden: bool,
+    /// The owner's [ID](crate::UserRecord::id).
+    #[prost(uint64, tag = "33")]
+    pub owner_id: u64,
+    /// The reason why the schedule must not fire for its owner.
+    #[prost(enumeration = "Suspension", optional, tag = "34")]
+    pub suspension: Option<i32>,
+}
+
+impl ScheduleRecord {
+    pub fn owner(&self) -> Owner {
+        Owner { name: self.owner.clone(), id: self.owner_id }
+    }
 }
 
 /// A reference to one copy of a message that a schedule published.
@@ -162,6 +174,7 @@ pub enum FiringProblem {
     QueueFull = 5,
     RecallDenied = 6,
     RoutingLimit = 7,
+    /// Only the history of a schedule from 0.3.0 has this problem.
     OwnerRemoved = 8,
     Overlapped = 9,
 }
@@ -175,7 +188,7 @@ pub enum FiringOutcome {
     Duplicate,
     /// The message matched no queue, or the target queue or exchange does not exist.
     Unroutable,
-    /// The message was rejected because a queue was full, a limit was reached, or the schedule's owner was removed.
+    /// The message was rejected because a queue was full or a limit was reached.
     Rejected,
     /// The schedule missed its due time and skipped the firing.
     Skipped,

@@ -37,6 +37,12 @@ pub struct UserRecord {
     /// The account that logs in as this user through single sign-on, or `None` for a local user.
     #[prost(message, optional, tag = "15")]
     pub external: Option<ExternalIdentity>,
+    /// A number that no other user of this name has had. It is 0 for users that 0.3.0 created.
+    #[prost(uint64, tag = "16")]
+    pub id: u64,
+    /// The cluster time of an external user's latest login, at which the provider confirmed the account.
+    #[prost(uint64, tag = "17")]
+    pub confirmed_at_ms: u64,
 }
 
 impl UserRecord {

@@ -80,6 +80,13 @@ impl Meta {
         Reply::Done
     }
 
+    /// Allocates a user ID. It is derived from the time, so that a restored cluster, or the cluster into which a
+    /// namespace is restored, does not give a new user the ID of an old owner.
+    pub fn next_user(&mut self, now_ms: u64) -> u64 {
+        self.0.last_user = self.0.last_user.saturating_add(1).max(now_ms);
+        self.0.last_user
+    }
+
     pub fn set_policy_cursor(&mut self, cursor: Option<PolicyCursor>) {
         self.0.policy_cursor = cursor;
     }

@@ -9,7 +9,7 @@ use super::clock::Clock;
 use super::schedule::Schedule;
 use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
-use crate::command::DeclareSchedule;
+use crate::command::{DeclareSchedule, Owner, Suspension};
 use crate::limits::SCHEDULE_KEPT_MS;
 use crate::record::{MovedSchedule, ScheduleRecord};
 use crate::recurrence::TimeZoneDatabase;
@@ -31,7 +31,7 @@ pub(crate) struct Schedules {
     replaceable: BTreeSet<(u64, u64)>,
     /// For each user, the schedules that are waiting to fire, as `(waiting since, schedule ID)`.
     pending: BTreeMap<String, BTreeSet<(u64, u64)>>,
-    /// The number of schedules that were paused for lack of permission.
+    /// The number of schedules that a suspension has paused.
     forbidden_count: usize,
 }
 
@@ -86,10 +86,15 @@ impl Schedules {
         self.forbidden_count
     }
 
-    /// Records whether a schedule is paused for lack of permission. The caller must write the schedule to the store.
+    /// Records whether a suspension has paused a schedule. The caller must write the schedule to the store.
     pub fn set_forbidden(&mut self, id: u64, forbidden: bool) {
         let before = std::mem::replace(&mut self.modify(id).row.forbidden, forbidden);
         self.forbidden_count = self.forbidden_count + usize::from(forbidden) - usize::from(before);
+    }
+
+    /// Records why a schedule must not fire. The caller must write the schedule to the store.
+    pub fn set_suspension(&mut self, id: u64, suspension: Option<Suspension>) {
+        self.modify(id).row.suspension = suspension.map(i32::from);
     }
 
     /// Returns the next schedule to fire. Users are served round-robin based on the counter `turn`, and each user's
@@ -185,7 +190,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
     /// Creates a schedule or replaces its definition, and then computes its next due time. Returns the first due time
     /// that the replacement skips, which the caller must report.
     pub fn put(&mut self, id: u64, command: DeclareSchedule) -> Option<u64> {
-        let DeclareSchedule { schedule: name, definition, owner, .. } = command;
+        let DeclareSchedule { schedule: name, definition, owner, owner_id, .. } = command;
         let now_ms = self.clock.now_ms();
         let (mut after_ms, mut skipped_ms) = (now_ms, None);
         let row = match self.schedules.unlink(self.quotas, id) {
@@ -204,12 +209,14 @@ impl<S: Store> ScheduleHandler<'_, S> {
                 if !definition.skip_overlapping {
                     before.row.last_run.clear();
                 }
-                if before.row.owner != owner {
+                if before.row.owner != owner || before.row.owner_id != owner_id {
                     before.row.transferred_at_ms = now_ms;
                 }
-                ScheduleRecord { definition, owner, misfires: 0, ..before.row }
+                ScheduleRecord { definition, owner, owner_id, misfires: 0, suspension: None, ..before.row }
             }
-            None => ScheduleRecord { name, definition, owner, created_at_ms: now_ms, ..ScheduleRecord::default() },
+            None => {
+                ScheduleRecord { name, definition, owner, owner_id, created_at_ms: now_ms, ..ScheduleRecord::default() }
+            }
         };
         self.schedules.link(self.quotas, Schedule::new(id, row, Arc::clone(self.zones)));
         self.plan(id, after_ms);
@@ -217,9 +224,10 @@ impl<S: Store> ScheduleHandler<'_, S> {
     }
 
     /// Transfers a schedule to another user.
-    pub fn set_owner(&mut self, id: u64, owner: String) {
+    pub fn set_owner(&mut self, id: u64, owner: Owner) {
         let Some(mut schedule) = self.schedules.unlink(self.quotas, id) else { return };
-        (schedule.row.owner, schedule.row.transferred_at_ms) = (owner, self.clock.now_ms());
+        (schedule.row.owner, schedule.row.owner_id) = (owner.name, owner.id);
+        schedule.row.transferred_at_ms = self.clock.now_ms();
         schedule.write(self.store);
         self.schedules.link(self.quotas, schedule);
     }
@@ -234,7 +242,8 @@ impl<S: Store> ScheduleHandler<'_, S> {
     /// store.
     pub fn plan(&mut self, id: u64, after_ms: u64) {
         let schedule = &self.schedules[id];
-        self.set_next_due(id, if schedule.row.paused { None } else { schedule.next_after(after_ms) });
+        let is_stopped = schedule.row.paused || schedule.row.suspension.is_some();
+        self.set_next_due(id, if is_stopped { None } else { schedule.next_after(after_ms) });
     }
 
     /// Like [`Self::plan`], but takes the next due time instead of computing it.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::catalog::Catalog;
+use super::meta::Meta;
 use crate::command::{
     AuthMethods, DEFAULT_NAMESPACE, ExternalIdentity, Permission, PutUser, PutUserWhen, SyncExternalUser,
 };
@@ -34,19 +35,12 @@ impl Users {
         self.0.values().find(|user| user.external.as_ref() == Some(identity))
     }
 
-    /// Returns whether the user who owns a resource has been removed.
-    pub fn is_removed(&self, owner: &str) -> bool {
-        // Only the system Raft group stores users, and it always has at least one administrator. If the user table is
-        // empty, this must be a namespace's Raft group, which cannot tell whether the owner was removed.
-        let is_namespace = self.0.is_empty();
-        !owner.is_empty() && !self.0.contains_key(owner) && !is_namespace
-    }
-
     /// Creates or updates a user.
     pub fn put(
         &mut self,
         store: &mut impl Store,
         catalog: &Catalog,
+        meta: &mut Meta,
         now_ms: u64,
         command: PutUser,
     ) -> Result<(), Refusal> {
@@ -80,9 +74,17 @@ impl Users {
             Some(namespace) => self.permit(&mut user, namespace, command.permission)?,
         }
         user.auth_methods = command.auth_methods.or(user.auth_methods);
+        self.save(store, meta, now_ms, user);
+        Ok(())
+    }
+
+    /// Stores a user, and gives a new one its ID.
+    fn save(&mut self, store: &mut impl Store, meta: &mut Meta, now_ms: u64, mut user: UserRecord) {
+        if !self.0.contains_key(&user.name) {
+            user.id = meta.next_user(now_ms);
+        }
         store.put_record(Table::Users, user.name.as_bytes(), &user);
         self.0.insert(user.name.clone(), user);
-        Ok(())
     }
 
     /// Creates the user of an external account, or replaces its role and permissions.
@@ -90,6 +92,7 @@ impl Users {
         &mut self,
         store: &mut impl Store,
         catalog: &Catalog,
+        meta: &mut Meta,
         now_ms: u64,
         command: SyncExternalUser,
     ) -> Result<(), Refusal> {
@@ -114,9 +117,8 @@ impl Users {
         if self.namespace_permissions() - known.namespaces.len() + permissions.len() > NAMESPACE_PERMISSIONS_MAX {
             return Err(Refusal::TooManyPermissions { limit: NAMESPACE_PERMISSIONS_MAX });
         }
-        let user = UserRecord { administrator, permission, namespaces: permissions, ..known };
-        store.put_record(Table::Users, user.name.as_bytes(), &user);
-        self.0.insert(user.name.clone(), user);
+        let user = UserRecord { administrator, permission, namespaces: permissions, confirmed_at_ms: now_ms, ..known };
+        self.save(store, meta, now_ms, user);
         Ok(())
     }
 

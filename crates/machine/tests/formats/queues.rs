@@ -216,6 +216,7 @@ fn a_push_queue_and_a_pinned_command_match_the_recorded_files() {
             secret: Some(PushSecret { key: vec![key; 24] }),
             keep_previous_secret: true,
             owner: "ann".into(),
+            ..PushSettings::default()
         };
         QueueSettings { lease_timeout_ms: 30_000, push: Some(Box::new(push)), ..QueueSettings::default() }
     };

@@ -115,9 +115,45 @@ fn owned_resources_match_the_recorded_files() {
     let release = || vec![Command::Release(Release::default())];
     machine.apply(&mut store, START_MS + 4, release()).unwrap();
     assert_eq!(machine.queue("orders").unwrap().counts.leased, 0, "the removed user's leases must be requeued");
-    machine.apply(&mut store, START_MS + 1000, release()).unwrap();
-    let schedule = machine.schedule("tick", 0).unwrap();
-    assert_eq!((schedule.fired, schedule.skipped), (0, 1));
+}
+
+#[test]
+fn suspensions_match_the_recorded_files() {
+    let push = PushSettings { url: "https://example.com/".into(), take_ownership: true, ..PushSettings::default() };
+    let settings = QueueSettings { push: Some(Box::new(push)), ..QueueSettings::default() };
+    let update = UpdateQueue { queue: "orders".into(), settings, fields: vec!["push".into()] };
+    let suspend = |kind: WorkKind, name: &str, id| {
+        let (owner, suspension) = (Owner { name: "ann".into(), id }, Some(Suspension::PermissionLost.into()));
+        Command::SetSuspension(SetSuspension { kind: kind.into(), name: name.into(), owner, suspension })
+    };
+    let commands = vec![
+        Command::UpdateQueue(update).scoped_to_user("ann").with_owner_id(7),
+        suspend(WorkKind::Push, "orders", 7),
+        suspend(WorkKind::Schedule, "tick", 0),
+    ];
+    let mut log = owners_log();
+    log.push((START_MS + 3, commands));
+    check_log("suspensions", log);
+    let machine = Machine::open(&golden::rows("suspensions")).unwrap();
+    assert_eq!(machine.queue("orders").unwrap().push_suspension, Some(Suspension::PermissionLost));
+    assert_eq!(machine.schedule("tick", 0).unwrap().suspension, Some(Suspension::PermissionLost));
+}
+
+#[test]
+fn a_reused_name_gets_a_new_id_even_within_one_millisecond() {
+    let mut store = MemoryStore::default();
+    let mut id_after = |commands| {
+        let mut machine = Machine::open(&store).unwrap();
+        machine.apply(&mut store, START_MS, commands).unwrap();
+        machine.user("ann").unwrap().id
+    };
+    let put = |name: &str, when: PutUserWhen| {
+        Command::PutUser(PutUser { user: name.into(), when: when.into(), ..PutUser::default() })
+    };
+    let first = id_after(vec![put("root", PutUserWhen::First), put("ann", PutUserWhen::New)]);
+    assert_eq!(id_after(vec![put("ann", PutUserWhen::Existing)]), first);
+    let remove = Command::RemoveUser(RemoveUser { user: "ann".into() });
+    assert!(id_after(vec![remove, put("ann", PutUserWhen::New)]) > first);
 }
 
 #[test]

@@ -92,6 +92,41 @@ fn the_owner_is_the_user_who_set_the_url() {
 }
 
 #[test]
+fn only_setting_the_url_ends_a_suspension() {
+    let changed = |change: fn(&mut PushSettings)| {
+        let mut settings = pushing("u", None, false);
+        change(settings.push.as_mut().unwrap());
+        settings
+    };
+    for (command, takes_over) in [
+        (update("push", pushing("u", Some("B"), true)), false),
+        (update("push", pushing("u", None, false)), false),
+        (update("push", changed(|push| push.concurrency = 3)), false),
+        (declare(0, pushing("u", None, false)), false),
+        (declare(2, pushing("u", Some("B"), true)), false),
+        (declare(2, changed(|push| push.take_ownership = true)), false),
+        (update("push", changed(|push| push.take_ownership = true)), true),
+        (update("push", pushing("v", None, false)), true),
+        (declare(2, pushing("v", None, false)), true),
+    ] {
+        let mut node = Node::plain();
+        node.apply(declare(1, pushing("u", Some("A"), false)).scoped_to_user("ann").with_owner_id(1));
+        let (owner, suspension) = (Owner { name: "ann".into(), id: 1 }, Some(Suspension::OwnerRemoved.into()));
+        let suspend = SetSuspension { kind: WorkKind::Push.into(), name: QUEUE.into(), owner, suspension };
+        node.apply(Command::SetSuspension(suspend.clone()));
+        node.apply(command.clone().scoped_to_user("ann").with_owner_id(2));
+        if takes_over {
+            // The leader may have decided before the update.
+            node.apply(Command::SetSuspension(suspend));
+        }
+        node.reopen();
+        let queue = node.machine.push_queues().remove(0);
+        let expected = if takes_over { (2, None) } else { (1, Some(Suspension::OwnerRemoved)) };
+        assert_eq!((queue.owner.id, queue.suspension), expected, "{command:?}");
+    }
+}
+
+#[test]
 fn push_queues_are_limited_per_user_and_per_namespace() {
     let (mut node, settings) = (Node::plain(), pushing("u", None, false));
     let create = |number: u32| {

@@ -256,7 +256,10 @@ impl Pair {
                     effects.push(Effect::Deliver { consumer: *consumer, attachment: *attachment, delivery });
                 }
                 Effect::Fired { outcome } => fired.push(*outcome),
-                Effect::QueueChanged { .. } | Effect::PushChanged { .. } | Effect::Unroutable { .. } => {}
+                Effect::QueueChanged { .. }
+                | Effect::PushChanged { .. }
+                | Effect::WorkDeclared
+                | Effect::Unroutable { .. } => {}
                 Effect::CloseConsumer { .. }
                 | Effect::Revoked { .. }
                 | Effect::FlowChanged { .. }

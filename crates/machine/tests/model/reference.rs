@@ -280,6 +280,7 @@ pub struct Reference {
     pub bindings: BTreeMap<u64, Binding>,
     pub schedules: BTreeMap<String, Schedule>,
     pub users: BTreeMap<String, UserRecord>,
+    pub last_user: u64,
     /// The deduplication entries, keyed by queue ID and `dedupe_id`. Each value holds the original message's sequence
     /// number and the entry's expiry time. An entry without an expiry time is kept until the message is removed.
     pub dedupe: BTreeMap<(u64, String), (u64, Option<u64>)>,
@@ -407,6 +408,7 @@ impl Reference {
             }
             Command::PutUser(put) => self.put_user(put),
             Command::SyncExternalUser(_) => panic!("external users are tested separately"),
+            Command::SetSuspension(_) => panic!("suspensions are tested separately"),
             Command::RemoveUser(remove) => self.remove_user(remove),
             Command::SetClusterTime(set) => self.set_cluster_time(set),
         }

@@ -87,7 +87,7 @@ impl Reference {
             return Err(Refusal::ScheduleNotFound { schedule: name });
         };
         match control.control() {
-            ScheduleControl::Pause | ScheduleControl::Forbid => {
+            ScheduleControl::Pause => {
                 schedule.paused = true;
                 (schedule.failures, schedule.retry_at_ms) = (0, None);
                 schedule.next_due_ms = None;

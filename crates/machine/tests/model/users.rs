@@ -18,8 +18,11 @@ impl Reference {
         {
             return Err(Refusal::LastAdministrator { user });
         }
-        let (created_at_ms, name) = (self.now_ms, user.clone());
-        let known = self.users.entry(user).or_insert(UserRecord { name, created_at_ms, ..UserRecord::default() });
+        if !is_known {
+            self.last_user = (self.last_user + 1).max(self.now_ms);
+        }
+        let (created_at_ms, name, id) = (self.now_ms, user.clone(), self.last_user);
+        let known = self.users.entry(user).or_insert(UserRecord { name, id, created_at_ms, ..UserRecord::default() });
         known.administrator = put.administrator.unwrap_or(known.administrator);
         known.administrator |= put.when() == PutUserWhen::First;
         if let Some(hash) = &put.password_hash {

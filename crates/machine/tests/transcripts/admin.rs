@@ -3,8 +3,8 @@
 use dwell_machine::{
     Binding, Command, ControlSchedule, Cron, Dates, DeclareExchange, DeclareSchedule, DeleteExchange, DeleteSchedule,
     DestinationKind, ExchangeKind, ExpireNow, Filter, Interval, MoveMatching, Mutate, MutateById, MutateMatching,
-    Mutation, Pattern, Permission, PutUser, PutUserWhen, Recall, Recurrence, RemoveUser, Reschedule, Retry,
-    ScheduleControl, ScheduleDefinition, SetWriteGrants, Unbind,
+    Mutation, Owner, Pattern, Permission, PutUser, PutUserWhen, Recall, Recurrence, RemoveUser, Reschedule, Retry,
+    ScheduleControl, ScheduleDefinition, SetSuspension, SetWriteGrants, Suspension, Unbind, WorkKind,
 };
 
 use crate::transcripts::catalog;
@@ -52,6 +52,12 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
         "pause" => control(words, ScheduleControl::Pause),
         "resume" => control(words, ScheduleControl::Resume),
         "trigger" => control(words, ScheduleControl::Trigger),
+        "suspend" => Ok(Command::SetSuspension(SetSuspension {
+            kind: WorkKind::Schedule.into(),
+            name: words.next("schedule")?.into(),
+            owner: Owner { name: words.next("owner")?.into(), id: 0 },
+            suspension: Some(Suspension::OwnerRemoved.into()),
+        })),
         "first-user" => put_user(PutUserWhen::First, words),
         "add-user" => put_user(PutUserWhen::New, words),
         "change-user" => put_user(PutUserWhen::Existing, words),

@@ -205,6 +205,7 @@ impl Runner {
             Effect::Fired { outcome } => format!("a firing: {}", outcome.name()),
             Effect::DelayIgnored { queue } => format!("x-delay ignored in {queue}"),
             Effect::PushChanged { .. } => "push changed".to_owned(),
+            Effect::WorkDeclared => "work declared".to_owned(),
             Effect::UsersChanged => "users changed".to_owned(),
             Effect::CatalogChanged => "catalog changed".to_owned(),
             Effect::Wake { queue } | Effect::QueueChanged { queue } => {

@@ -13,7 +13,7 @@ use crate::store::Store;
 /// Creates or updates a user.
 pub fn put(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: PutUser) -> ApplyResult {
     let name = command.user.clone();
-    system.users.put(step.store, system.catalog, step.clock.now_ms(), command)?;
+    system.users.put(step.store, system.catalog, step.meta, step.clock.now_ms(), command)?;
     console_session::end_outdated(step, system, &name);
     step.emit(Effect::UsersChanged);
     Ok(Reply::Done)
@@ -26,7 +26,7 @@ pub fn sync_external(
     command: SyncExternalUser,
 ) -> ApplyResult {
     if !command.is_removal() {
-        system.users.put_external(step.store, system.catalog, step.clock.now_ms(), command)?;
+        system.users.put_external(step.store, system.catalog, step.meta, step.clock.now_ms(), command)?;
         step.emit(Effect::UsersChanged);
     } else if let Some(name) = system.users.by_identity(&command.identity).map(|user| user.name.clone()) {
         remove(step, system, &name)?;

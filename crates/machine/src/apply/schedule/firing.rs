@@ -22,7 +22,6 @@ use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_STEP_MAX};
 use crate::record::{FiringProblem, FiringRecord, ScheduleRecord};
 use crate::refusal::Refusal;
 use crate::reply::{PublishResult, Reply};
-use crate::state::Users;
 use crate::store::{Store, StoreResult};
 
 /// The header that carries the time at which the schedule was due, in milliseconds since the Unix epoch.
@@ -41,11 +40,11 @@ enum Attempt {
 
 /// Fires a schedule that has become due. If other schedules are already waiting, the work budget is used up or there
 /// is no room for its message, marks the schedule as pending instead.
-pub fn on_timer(step: &mut Step<'_, impl Store>, users: &Users, id: u64, at_ms: u64) -> StoreResult<()> {
+pub fn on_timer(step: &mut Step<'_, impl Store>, id: u64, at_ms: u64) -> StoreResult<()> {
     let Some(schedule) = step.schedules.by_id().get(&id) else { return Ok(()) };
     let must_wait = step.schedules.has_pending() || step.budget.firings >= FIRINGS_COST_MAX;
     if schedule.is_finished() || !must_wait && storage_limits::allow_firing(step.meta, step.queues) {
-        return fire_and_charge(step, users, id);
+        return fire_and_charge(step, id);
     }
     step.schedules.defer(step.store, id, at_ms);
     Ok(())
@@ -53,22 +52,22 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, users: &Users, id: u64, at_ms: 
 
 /// Fires pending schedules until the log entry's work budget is used up. The users who own the schedules are served
 /// round-robin.
-pub fn fire_pending(step: &mut Step<'_, impl Store>, users: &Users, mut turn: u64) -> ApplyResult {
+pub fn fire_pending(step: &mut Step<'_, impl Store>, mut turn: u64) -> ApplyResult {
     let before = step.budget.firings;
     while step.budget.firings - before < FIRINGS_COST_MAX
         && !step.budget.is_exhausted()
         && let Some(id) = step.schedules.next_pending(turn)
         && storage_limits::allow_firing(step.meta, step.queues)
     {
-        fire_and_charge(step, users, id)?;
+        fire_and_charge(step, id)?;
         turn = turn.wrapping_add(1);
     }
     Ok(Reply::Done)
 }
 
-fn fire_and_charge(step: &mut Step<'_, impl Store>, users: &Users, id: u64) -> StoreResult<()> {
+fn fire_and_charge(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
     let before = step.budget.background;
-    fire_due_times(step, users, id)?;
+    fire_due_times(step, id)?;
     // Charge a minimum cost, because the schedule's record is written even if no message is published.
     step.budget.firings += (step.budget.background - before).max(COST_PER_COPY);
     Ok(())
@@ -76,7 +75,7 @@ fn fire_and_charge(step: &mut Step<'_, impl Store>, users: &Users, id: u64) -> S
 
 /// Fires a schedule once for each due time that has passed. If the schedule has finished and its retention period has
 /// ended, removes the schedule instead.
-fn fire_due_times(step: &mut Step<'_, impl Store>, users: &Users, id: u64) -> StoreResult<()> {
+fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
     let now_ms = step.clock.now_ms();
     let schedule = step.schedules.activate(step.clock, id);
     if schedule.is_finished() {
@@ -90,7 +89,7 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, users: &Users, id: u64) -> St
         && let Some(index) = step.schedules[id].due_held(now_ms)
     {
         let held = step.schedules[id].row().held[index].clone();
-        if attempt(step, users, id, held.due_ms, now_ms - held.at_ms)? == Attempt::Failed {
+        if attempt(step, id, held.due_ms, now_ms - held.at_ms)? == Attempt::Failed {
             step.schedule_handler().retry_later(id);
             return Ok(());
         }
@@ -101,7 +100,7 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, users: &Users, id: u64) -> St
             break;
         }
         let Some((due_ms, late_ms)) = step.schedules[id].due(now_ms) else { break };
-        let after_ms = match attempt(step, users, id, due_ms, late_ms)? {
+        let after_ms = match attempt(step, id, due_ms, late_ms)? {
             Attempt::Done => due_ms,
             Attempt::Missed => step.schedules[id].skips_to(due_ms, now_ms),
             Attempt::Failed => {
@@ -125,20 +124,17 @@ fn may_fire(step: &Step<'_, impl Store>) -> bool {
     !step.budget.is_exhausted() && storage_limits::allow_firing(step.meta, step.queues)
 }
 
-fn attempt(step: &mut Step<'_, impl Store>, users: &Users, id: u64, due_ms: u64, late_ms: u64) -> StoreResult<Attempt> {
+fn attempt(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, late_ms: u64) -> StoreResult<Attempt> {
     let is_missed = step.schedules.modify(id).count_misfire(late_ms);
-    let owner = &step.schedules[id].row().owner;
-    let (problem, subject) = if is_missed {
-        (FiringProblem::None, String::new())
-    } else if users.is_removed(owner) {
-        (FiringProblem::OwnerRemoved, owner.clone())
+    let problem = if is_missed {
+        FiringProblem::None
     } else if overlap::is_running(step, id)? {
-        (FiringProblem::Overlapped, String::new())
+        FiringProblem::Overlapped
     } else {
         return run(step, id, due_ms);
     };
     let (fired_ms, problem) = (step.clock.now_ms(), problem.into());
-    report(step, id, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, subject, skipped: true });
+    report(step, id, FiringRecord { due_ms, fired_ms, problem, skipped: true, ..FiringRecord::default() });
     Ok(if is_missed { Attempt::Missed } else { Attempt::Done })
 }
 

@@ -124,7 +124,7 @@ fn raise_version(
     }
     let diverts = changed.iter().any(|field| matches!(*field, "dead_letter" | "dead_letter_strategy"));
     // The user must not become the owner of a URL that somebody else's update has set.
-    credentials.owner = credentials.owner.filter(|_| changed.contains(&"push"));
+    credentials.take_ownership = false;
     let is_needed = |action: &DeclareAction| match action {
         DeclareAction::Create => false,
         DeclareAction::Update => true,

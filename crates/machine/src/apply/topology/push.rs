@@ -1,14 +1,20 @@
 //! Maintains the owner and the signing secrets of push queues.
 
+use std::mem::take;
+
 use crate::apply::step::Step;
-use crate::command::{PushSecret, PushSettings, QueueSettings};
+use crate::command::{Owner, PushSecret, PushSettings, QueueSettings, Suspension};
 use crate::effect::Effect;
 use crate::store::Store;
 
-/// A change to a queue's credentials. `None` keeps the current value.
+/// A change to a queue's credentials.
 #[derive(Default)]
 pub struct Credentials {
-    pub owner: Option<String>,
+    /// The user who makes the change.
+    pub sender: Owner,
+    /// Whether that user becomes the owner even if the URL stays the same.
+    pub take_ownership: bool,
+    /// The new secret, or `None` to keep the current one.
     pub secret: Option<PushSecret>,
 }
 
@@ -16,7 +22,11 @@ impl Credentials {
     /// Removes the credentials from a command's settings, which can then be compared and stored.
     pub fn take(settings: &mut QueueSettings) -> Credentials {
         let Some(push) = &mut settings.push else { return Credentials::default() };
-        Credentials { owner: Some(std::mem::take(&mut push.owner)), secret: push.secret.take() }
+        Credentials {
+            sender: Owner { name: take(&mut push.owner), id: take(&mut push.owner_id) },
+            take_ownership: take(&mut push.take_ownership),
+            secret: push.secret.take(),
+        }
     }
 }
 
@@ -25,8 +35,11 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSett
     let queue = &step.queues[id];
     let Some(settings) = &queue.own_settings().push else { return remove(step, id) };
     let mut record = queue.push_record().cloned().unwrap_or_default();
-    if let Some(owner) = change.owner {
-        record.owner = owner;
+    // Whoever only rotates the secret or changes a limit has not vouched for the URL.
+    let sets_url = change.take_ownership || before.is_none_or(|before| before.url != settings.url);
+    let is_owned = sets_url && !change.sender.name.is_empty();
+    if sets_url {
+        (record.owner, record.owner_id, record.suspension) = (change.sender.name, change.sender.id, None);
     }
     // A repeated request must not displace the previous secret.
     if let Some(secret) = change.secret.filter(|secret| record.secrets.first() != Some(secret)) {
@@ -37,6 +50,17 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSett
         step.queues.set_push_record(step.quotas, id, Some(record));
         step.emit(Effect::PushChanged { queue: id });
     }
+    if is_owned {
+        step.emit(Effect::WorkDeclared);
+    }
+}
+
+/// Suspends a queue's push, or lifts its suspension.
+pub fn set_suspension(step: &mut Step<'_, impl Store>, id: u64, suspension: Option<Suspension>) {
+    let Some(mut record) = step.queues[id].push_record().cloned() else { return };
+    record.suspension = suspension.map(i32::from);
+    step.queues.set_push_record(step.quotas, id, Some(record));
+    step.emit(Effect::PushChanged { queue: id });
 }
 
 /// Deletes a queue's credentials, if it has any.
