@@ -127,6 +127,8 @@ type PushSettings struct {
 	Secret string
 	// KeepPreviousSecret makes the replaced secret sign too. Set it to start a rotation, and clear it to end one.
 	KeepPreviousSecret bool
+	// TakeOwnership makes the caller of Update the owner even if the URL is unchanged, which restarts a suspended push.
+	TakeOwnership bool
 }
 
 // String returns the URL, so that printing the settings does not reveal the secret.
@@ -146,6 +148,7 @@ func Push(p PushSettings) QueueSetting {
 			d.Settings.Push = &pb.PushSettings{
 				Url: p.URL, Concurrency: p.Concurrency, TimeoutMs: millis(p.Timeout), Format: p.Format,
 				RetryAfterMaxMs: millis(p.RetryAfterMax), Secret: p.Secret, KeepPreviousSecret: p.KeepPreviousSecret,
+				TakeOwnership: p.TakeOwnership,
 			}
 		}
 	}}

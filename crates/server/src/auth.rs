@@ -19,6 +19,7 @@ mod password;
 mod patterns;
 mod login_throttle;
 mod permissions;
+mod owners;
 mod token;
 mod hashing_limiter;
 mod console_sessions;
@@ -30,7 +31,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use dwell_consensus::group::{Consistency, Group};
-use dwell_machine::{ExternalIdentity, UserRecord};
+use dwell_machine::{ExternalIdentity, OwnedWork, Suspension, UserRecord};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::v1::ErrorReason;
 use dwell_transport::{CertificateName, Remote};
@@ -63,6 +64,8 @@ use crate::audit::{AuditLog, LoginAudit};
 
 /// How often to check the JWKS file for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// The longest sleep before a login lapses. Cluster time can be set or change its rate meanwhile.
+const LAPSE_SLEEP_MAX: Duration = Duration::from_secs(60);
 /// The timeout for catching up with the Raft log when this node needs an up-to-date list of users.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -106,14 +109,20 @@ impl Access {
     }
 
     /// Creates an instance with authentication enabled. The caller must send a notification on `changed` whenever a
-    /// user may have been added, modified or removed.
-    pub async fn on(tokens: Option<Tokens>, metrics: AccessMetrics, group: Group, changed: Arc<Notify>) -> Access {
+    /// user may have been added, modified or removed. An external user's login lapses after `login_lifetime_ms`.
+    pub async fn on(
+        tokens: Option<Tokens>,
+        login_lifetime_ms: u64,
+        metrics: AccessMetrics,
+        group: Group,
+        changed: Arc<Notify>,
+    ) -> Access {
         let login_throttle = Arc::new(LoginThrottle::new(metrics.authentications.with_label_values(&["refused"])));
         tokio::spawn(LoginThrottle::sweep(Arc::downgrade(&login_throttle)));
         let passwords = Passwords::new(login_throttle.clone(), metrics.verified.clone());
         let audit = AuditLog::start(metrics.audit_records.clone());
         let logins = LoginAudit::new(audit.clone());
-        let (directory, patterns) = Default::default();
+        let (directory, patterns) = (UserDirectory::new(login_lifetime_ms), Patterns::default());
         let guard =
             Arc::new(Guard { directory, patterns, passwords, login_throttle, audit, logins, tokens, metrics, group });
         guard.directory.refresh(&guard.group).await;
@@ -160,6 +169,13 @@ impl Access {
         let Some(user) = guard.directory.find_caller(user) else { return run(&|_| false) };
         let permissions = Permissions::new(&user.record, &self.namespace, &guard.patterns);
         run(&|need| permissions.allow(need))
+    }
+
+    /// Returns the reason why `work` must not run for its owner. Without authentication, a suspension stays as it is.
+    pub fn suspension(&self, work: &OwnedWork) -> Option<Suspension> {
+        let Some(guard) = &self.guard else { return work.suspension };
+        let user = guard.directory.find_caller(&work.owner.name);
+        owners::suspension(work, user.as_deref(), &self.namespace, &guard.patterns)
     }
 
     /// Returns the non-empty write patterns in this namespace by user name, or `None` if authentication is disabled.
@@ -212,12 +228,17 @@ impl Access {
     }
 }
 
-/// Refreshes the user cache whenever the users may have changed.
+/// Refreshes the user cache whenever the users may have changed, and whenever a login lapses.
 async fn follow(guard: Weak<Guard>, changed: Arc<Notify>) {
     loop {
-        changed.notified().await;
-        let Some(guard) = guard.upgrade() else { return };
-        guard.directory.refresh(&guard.group).await;
+        let next_lapse = {
+            let Some(guard) = guard.upgrade() else { return };
+            guard.directory.refresh(&guard.group).await
+        };
+        match next_lapse {
+            Some(left) => drop(tokio::time::timeout(left.min(LAPSE_SLEEP_MAX), changed.notified()).await),
+            None => changed.notified().await,
+        }
     }
 }
 

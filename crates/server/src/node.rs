@@ -44,10 +44,10 @@ use crate::archive::Archiver;
 use crate::auth::{Access, AccessMetrics, TokenSettings, Tokens};
 use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::namespace_deleter::NamespaceDeleter;
+use crate::broker::owner_enforcer::OwnerEnforcer;
 use crate::broker::producer_order::ProducerOrder;
 use crate::broker::replicas::Replicas;
 use crate::broker::resources::Resources;
-use crate::broker::schedule_permissions::SchedulePermissions;
 use crate::broker::storage_limits;
 use crate::broker::validate::Limits;
 use crate::config::Config;
@@ -123,7 +123,7 @@ impl Node {
         let first_user = FirstUser::read(&config)?;
         let tokens = TokenSettings::new(&config).map(Tokens::open).transpose()?;
         let mapping = GroupMapping::new(&config.oidc_groups).map_err(ServerError::GroupMapping)?;
-        let SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft } =
+        let SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft, owner_gate } =
             SystemGroup::start(&config, &environment, &registry, manual_clock).await?;
         let storage = stores.replicas.clone();
         let cluster_view =
@@ -134,7 +134,10 @@ impl Node {
         let published = PublishMetrics::register(&registry)?;
         let access_metrics = AccessMetrics::register(&registry)?;
         let access = match config.authentication {
-            true => Access::on(tokens, access_metrics, group.clone(), dispatcher.users_changed()).await,
+            true => {
+                let lifetime_ms = config.oidc_schedule_lifetime_ms;
+                Access::on(tokens, lifetime_ms, access_metrics, group.clone(), dispatcher.users_changed()).await
+            }
             false => Access::off(),
         };
         let catalog_sync = sync_catalog(cluster_view.clone(), access.clone());
@@ -177,6 +180,7 @@ impl Node {
             watermarks,
             throttle: PublishThrottle::new(&registry)?,
             access,
+            owner_gate,
             in_flight,
             delivery_memory,
             traces,
@@ -205,7 +209,7 @@ impl Node {
         if let Some(first_user) = first_user {
             tokio::spawn(first_user.create(resources.group.clone()));
         }
-        resources.group.spawn(SchedulePermissions::new(&resources).enforce(None));
+        resources.group.spawn(OwnerEnforcer::new(&resources).run());
         resources.group.spawn(storage_limits::replicate(resources.clone()));
         resources.group.spawn(NamespaceDeleter::new(&resources).finish_pending());
         let (monitor, sampled) = (resources.queue_monitor.clone(), replicas.clone());

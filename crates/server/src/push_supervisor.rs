@@ -1,7 +1,8 @@
 //! Runs the [`Pusher`] for each push queue of the namespaces that this node leads.
 //!
-//! A pusher is an ordinary consumer that acts as the user who set the URL, and it runs only while that user may read
-//! the queue. It is stopped by a signal, so the requests that it has started finish beside those of its successor.
+//! A pusher is an ordinary consumer that acts as the user who set the URL, and it runs unless it is
+//! [suspended](crate::broker::owner_enforcer). It is stopped by a signal, so the requests that it has started
+//! finish beside those of its successor.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -10,12 +11,12 @@ use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::types::GroupId;
-use dwell_machine::{Machine, PushQueue};
+use dwell_machine::{Machine, PushQueue, Suspension, WorkKind};
 use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::auth::{NODE_USER, Requirement};
+use crate::auth::NODE_USER;
 use crate::broker::convert::push_settings;
 use crate::broker::replicas::{Replica, Replicas};
 use crate::broker::resources::Resources;
@@ -58,7 +59,7 @@ struct Supervisor {
 struct Supervised {
     /// Cancelled once the queue has changed.
     stop: CancellationToken,
-    may_read: bool,
+    suspension: Option<Suspension>,
     _problem: PushProblem,
     _guard: DropGuard,
 }
@@ -77,6 +78,10 @@ impl Supervisor {
                 dispatcher.push_changes().reset();
                 let leads = leadership.borrow_and_update().is_local;
                 queues = if leads { push_queues(group).await } else { Some(Vec::new()) };
+                if queues.as_ref().is_some_and(|queues| !queues.is_empty()) {
+                    // A new leader of `default` may only just have applied a change to the users.
+                    access.refresh().await;
+                }
             }
             running = self.reconcile(running, queues.as_deref().unwrap_or_default());
             tokio::select! {
@@ -93,19 +98,20 @@ impl Supervisor {
         }
     }
 
-    /// Keeps the pushers whose queue and permission are unchanged, and replaces or stops the others.
+    /// Keeps the pushers whose queue and suspension are unchanged, and replaces or stops the others.
     fn reconcile(&self, mut running: BTreeMap<u64, Supervised>, queues: &[PushQueue]) -> BTreeMap<u64, Supervised> {
         let entry = |queue: &PushQueue| {
-            let may_read = self.resources.access.allows(user(queue), &Requirement::Read(&queue.name));
+            // Messages must not reach the URL while a suspension is still being committed.
+            let suspension = queue.suspension.or_else(|| self.resources.access.suspension(&queue.into()));
             match running.remove(&queue.id) {
-                Some(kept) if !kept.stop.is_cancelled() && kept.may_read == may_read => (queue.id, kept),
-                _ => (queue.id, self.start(queue, may_read)),
+                Some(kept) if !kept.stop.is_cancelled() && kept.suspension == suspension => (queue.id, kept),
+                _ => (queue.id, self.start(queue, suspension)),
             }
         };
         queues.iter().map(entry).collect()
     }
 
-    fn start(&self, queue: &PushQueue, may_read: bool) -> Supervised {
+    fn start(&self, queue: &PushQueue, suspension: Option<Suspension>) -> Supervised {
         let Resources { group, dispatcher, namespace, pusher, queue_monitor, stopping, .. } = &self.resources;
         let problem = queue_monitor.track_push(group.group_id, queue.id);
         let stop = dispatcher.push_changes().token(queue.id);
@@ -117,24 +123,19 @@ impl Supervisor {
             secrets: queue.secrets.iter().map(|secret| secret.key.clone()).collect(),
             stop: stop.clone(),
         };
-        if may_read {
+        if let Some(suspension) = suspension {
+            *problem.lock() = Some(suspension.explain(WorkKind::Push, &queue.owner.name));
+        } else {
             let guard = stopping.pusher_guard();
             group.spawn(keep_pushing(pusher.clone(), task, problem.clone()).map(move |()| drop(guard)));
-        } else {
-            let reason = format!(
-                "user `{}`, who set the URL, may not read the queue; restore that permission, or set the URL again",
-                queue.owner
-            );
-            warn(&task, &reason);
-            *problem.lock() = Some(reason);
         }
-        Supervised { stop: stop.clone(), may_read, _problem: problem, _guard: stop.drop_guard() }
+        Supervised { stop: stop.clone(), suspension, _problem: problem, _guard: stop.drop_guard() }
     }
 }
 
 /// Returns the user that a queue's pusher acts as. A URL that was set before authentication was enabled keeps working.
 fn user(queue: &PushQueue) -> &str {
-    if queue.owner.is_empty() { NODE_USER } else { &queue.owner }
+    if queue.owner.name.is_empty() { NODE_USER } else { &queue.owner.name }
 }
 
 /// Returns the current push queues, or `None` if they cannot be read.

@@ -50,7 +50,7 @@ pub struct Queue {
     settings: QueueSettings,
     /// True if the queue has a secret that signs push requests.
     push_signed: bool,
-    /// The user who last set `settings.push`. Messages are pushed only while this user may read the queue.
+    /// The user who set the push URL. Messages are pushed only while this user may read the queue.
     push_owner: Option<String>,
     /// The highest version that the queue was declared with.
     version: u32,

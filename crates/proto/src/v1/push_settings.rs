@@ -6,8 +6,16 @@ use super::PushSettings;
 
 impl fmt::Debug for PushSettings {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let PushSettings { url, concurrency, timeout_ms, format, retry_after_max_ms, secret: _, keep_previous_secret } =
-            self;
+        let PushSettings {
+            url,
+            concurrency,
+            timeout_ms,
+            format,
+            retry_after_max_ms,
+            secret: _,
+            keep_previous_secret,
+            take_ownership,
+        } = self;
         formatter
             .debug_struct("PushSettings")
             .field("url", url)
@@ -16,6 +24,7 @@ impl fmt::Debug for PushSettings {
             .field("format", format)
             .field("retry_after_max_ms", retry_after_max_ms)
             .field("keep_previous_secret", keep_previous_secret)
+            .field("take_ownership", take_ownership)
             .finish_non_exhaustive()
     }
 }

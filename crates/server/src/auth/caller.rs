@@ -8,6 +8,7 @@ use http::HeaderMap;
 use tonic::Status;
 
 use super::Access;
+use super::directory::User;
 use super::permissions::Permissions;
 use super::requirements::{PermissionRule, Requirement};
 use crate::audit::{CallAudit, Origin};
@@ -42,6 +43,20 @@ impl Caller {
     /// Returns the namespace whose permissions apply.
     pub fn namespace(&self) -> &str {
         &self.access.namespace
+    }
+
+    /// Returns the user's ID, or 0 if there is no such user.
+    pub fn user_id(&self) -> u64 {
+        self.stored().map_or(0, |user| user.record.id)
+    }
+
+    /// Returns whether the user logs in through single sign-on.
+    pub fn is_external(&self) -> bool {
+        self.stored().is_some_and(|user| user.record.external.is_some())
+    }
+
+    fn stored(&self) -> Option<Arc<User>> {
+        self.access.guard.as_ref()?.directory.find(&self.user)
     }
 
     /// Starts the audit record of a call to `method`. The record names `namespace`, or else the caller's own.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_machine::limits::USERS_MAX;
@@ -14,13 +15,16 @@ use super::session_cache::SessionCache;
 /// A cached user.
 #[derive(Debug)]
 pub struct User {
+    /// The stored record without `confirmed_at_ms`, so that a login does not count as a change of the user.
     pub record: UserRecord,
+    /// Whether the user is external, and the provider has not confirmed the account for too long.
+    pub has_lapsed: bool,
 }
 
 impl User {
     /// Returns the node identity.
     pub fn node() -> Arc<User> {
-        Arc::new(User { record: node_record() })
+        Arc::new(User { record: node_record(), has_lapsed: false })
     }
 
     /// Returns whether the user may log in with a given authentication method. `way` must return the field of
@@ -40,31 +44,49 @@ pub struct UserDirectory {
     pub sessions: watch::Sender<SessionCache>,
     /// A lock that allows only one refresh at a time, so that older data cannot overwrite newer data.
     refreshing: Mutex<()>,
+    /// The time after which an external user's login lapses.
+    login_lifetime_ms: u64,
 }
 
 impl UserDirectory {
-    /// Reloads the users and their sessions from the local state machine.
-    pub async fn refresh(&self, group: &Group) {
+    pub fn new(login_lifetime_ms: u64) -> UserDirectory {
+        UserDirectory { login_lifetime_ms, ..UserDirectory::default() }
+    }
+
+    /// Reloads the users and their sessions from the local state machine. Returns the time until the next login lapses.
+    pub async fn refresh(&self, group: &Group) -> Option<Duration> {
         let _refreshing = self.refreshing.lock().await;
         let read = |machine: &Machine| (machine.users(None, USERS_MAX), machine.console_sessions());
         let (records, sessions) = match group.read(Consistency::Stale, read).await {
             Ok(loaded) => loaded,
-            Err(error) => return tracing::warn!(%error, "failed to load user accounts"),
+            Err(error) => {
+                tracing::warn!(%error, "failed to load user accounts");
+                return None;
+            }
         };
         self.sessions.send_modify(|cache| cache.load(sessions));
         let known = self.users.borrow().clone();
-        let users: Users = records
-            .into_iter()
-            .map(|record| match known.get(&record.name) {
-                Some(user) if user.record == record => (record.name, user.clone()),
-                _ => (record.name.clone(), Arc::new(User { record })),
-            })
-            .collect();
+        let now_ms = group.clock.now_ms();
+        let left_ms = |record: &UserRecord| {
+            let lapses_at_ms = record.confirmed_at_ms.max(record.created_at_ms).saturating_add(self.login_lifetime_ms);
+            record.external.as_ref().map(|_| lapses_at_ms.saturating_sub(now_ms))
+        };
+        let next_lapse_ms = records.iter().filter_map(left_ms).filter(|left_ms| *left_ms > 0).min();
+        let cached = |record: UserRecord| {
+            let has_lapsed = left_ms(&record) == Some(0);
+            let record = UserRecord { confirmed_at_ms: 0, ..record };
+            match known.get(&record.name) {
+                Some(user) if user.record == record && user.has_lapsed == has_lapsed => (record.name, user.clone()),
+                _ => (record.name.clone(), Arc::new(User { record, has_lapsed })),
+            }
+        };
+        let users: Users = records.into_iter().map(cached).collect();
         let is_same = users.len() == known.len() && users.values().zip(known.values()).all(|(a, b)| Arc::ptr_eq(a, b));
         if !is_same {
             self.users.send_replace(Arc::new(users));
             self.changes.send_replace(());
         }
+        next_lapse_ms.map(Duration::from_millis)
     }
 
     /// Subscribes to changes to the user cache.
@@ -118,7 +140,7 @@ impl UserDirectory {
 }
 
 fn is_same_login(one: &UserRecord, other: &UserRecord) -> bool {
-    one.created_at_ms == other.created_at_ms && one.passwords == other.passwords
+    one.id == other.id && one.created_at_ms == other.created_at_ms && one.passwords == other.passwords
 }
 
 /// The reason why a login is no longer valid.

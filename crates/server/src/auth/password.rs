@@ -229,7 +229,7 @@ mod tests {
     async fn every_guess_counts_and_only_a_verified_connection_is_answered_at_once() {
         const GUESSES: u64 = 1000;
         let password_hash = hash_blocking(b"right").unwrap();
-        let user = User { record: UserRecord { password_hash, ..UserRecord::default() } };
+        let user = User { has_lapsed: false, record: UserRecord { password_hash, ..UserRecord::default() } };
         let refused = IntCounter::new("refused", "Failed logins.").unwrap();
         let count = IntGauge::new("verified", "Cached logins.").unwrap();
         let passwords = Passwords::new(Arc::new(LoginThrottle::new(refused.clone())), count);

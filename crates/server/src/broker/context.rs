@@ -74,6 +74,11 @@ impl CallContext {
         Ok(command.pinned_to(Some(queue_id)))
     }
 
+    /// Makes the caller the owner of the schedule or push URL that a command sets. See also [`scoped_to`].
+    pub fn own(&self, command: Command) -> Command {
+        scoped_to(&self.principal, command).with_owner_id(self.caller.user_id())
+    }
+
     /// Returns the node that forwarded the call.
     pub fn forwarded_by(&self) -> Option<NodeId> {
         self.metadata.get(metadata::FORWARDED_BY)?.to_str().ok()?.parse().ok()
@@ -94,8 +99,7 @@ pub fn scoped_to(principal: &Principal, command: Command) -> Command {
     let is_declaration =
         matches!(command, Command::DeclareQueue(_) | Command::DeclareExchange(_) | Command::DeclareSchedule(_));
     match principal {
-        // The node identity owns nothing. The state machine would treat it as a removed user, and would stop its
-        // schedules and dead letters.
+        // The node identity owns nothing. It has no write grant, so the state machine would stop its dead letters.
         Principal::User(user) if is_declaration && &**user == NODE_USER => command,
         Principal::User(user) => command.scoped_to_user(user),
         _ => command,

@@ -19,6 +19,7 @@ pub fn push_settings(push: &dwell_machine::PushSettings) -> v1::PushSettings {
         retry_after_max_ms: signed(push.retry_after_max_ms),
         secret: String::new(),
         keep_previous_secret: push.keep_previous_secret,
+        take_ownership: false,
     }
 }
 

@@ -111,6 +111,8 @@ pub struct Dispatcher {
     /// A signal that fires when the namespace catalog may have changed.
     catalog_changed: Arc<Notify>,
     push_changes: PushChanges,
+    /// Notified when a user has declared a schedule or set a push URL.
+    work_declared: Arc<Notify>,
     unroutable: LogThrottle,
 }
 
@@ -141,6 +143,7 @@ impl Dispatcher {
             users_changed,
             catalog_changed,
             push_changes,
+            work_declared: Arc::default(),
             unroutable,
         })
     }
@@ -175,6 +178,11 @@ impl Dispatcher {
     /// leader.
     pub fn users_changed(&self) -> Arc<Notify> {
         self.users_changed.clone()
+    }
+
+    /// Returns a signal that fires when a user has declared a schedule or set a push URL. It supports only one waiter.
+    pub fn work_declared(&self) -> Arc<Notify> {
+        self.work_declared.clone()
     }
 
     /// Returns a signal that fires when the namespace catalog may have changed. The signal fires on both leaders and
@@ -311,6 +319,7 @@ impl EffectSink for Dispatcher {
                 Effect::CloseConsumer { attachment, reason, .. } => self.close(attachment, reason),
                 Effect::UsersChanged => self.users_changed.notify_one(),
                 Effect::CatalogChanged => self.catalog_changed.notify_one(),
+                Effect::WorkDeclared => self.work_declared.notify_one(),
                 Effect::PushChanged { queue } => self.push_changes.record(queue),
                 Effect::Wake { queue } => {
                     if let Some(waiter) = self.waiters.lock().get(&queue) {

@@ -15,6 +15,7 @@ use crate::archive::Archiver;
 use crate::auth::Access;
 use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::dispatcher::Dispatcher;
+use crate::broker::owner_gate::OwnerGate;
 use crate::broker::producer_order::ProducerOrder;
 use crate::broker::validate::Limits;
 use crate::lifecycle::shutdown::Shutdown;
@@ -59,6 +60,8 @@ pub struct Resources {
     pub throttle: PublishThrottle,
     /// The access control checks, scoped to this namespace. See [`Access::within`].
     pub access: Access,
+    /// The gate that is open while the namespace reflects the users.
+    pub owner_gate: OwnerGate,
     /// The per-user limits on calls, requests and responses.
     pub in_flight: PerUserLimits,
     /// The node's memory pools for outgoing deliveries.

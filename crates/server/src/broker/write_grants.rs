@@ -4,7 +4,6 @@
 //! them from the user cache, which differs between replicas.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_machine::{Command, Machine, SetWriteGrants};
@@ -15,8 +14,6 @@ use crate::broker::resources::Resources;
 
 /// The maximum number of patterns per command, which bounds the size of a log entry.
 const BATCH_MAX: usize = 100;
-/// How often a request checks whether its permission change has been replicated.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Write patterns, by user name.
 type Patterns = BTreeMap<String, String>;
@@ -70,15 +67,6 @@ impl WriteGrants {
     async fn propose(&self, patterns: Patterns) -> Result<(), RequestError> {
         // There is no timeout, because an abandoned proposal could be applied after the next comparison.
         self.group.proposer.propose(Command::SetWriteGrants(SetWriteGrants { patterns })).await?;
-        Ok(())
-    }
-
-    /// Waits until the grants reflect the user changes that this node has applied. Fails if the node loses leadership.
-    pub async fn wait_until_current(&self) -> Result<(), RequestError> {
-        self.access.refresh().await;
-        while !self.next_batch(Consistency::Linearizable).await?.is_empty() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
         Ok(())
     }
 

@@ -218,6 +218,9 @@ settings! {
     /// `write`, `recall` and `configure` in one `namespace`. A user gets the union of all matching entries, and cannot
     /// log in without one.
     oidc_groups: Vec<GroupGrant> = Vec::new(), example = r#"[{ group = "support", namespace = "shop", view = ".*" }]"#;
+    /// How long the schedules of a single sign-on user keep firing after that user's last login. The provider does not
+    /// report removed accounts, so the schedules are then suspended until the next login.
+    oidc_schedule_lifetime_ms: u64 = 30 * 24 * HOUR_MS, limits = 1000..=3650 * 24 * HOUR_MS;
     /// Whether to allow listening on non-loopback addresses without TLS or without `authentication`. By default, a node
     /// with such a configuration refuses to start. Enable this only on a trusted network.
     allow_insecure: bool = false;

@@ -25,10 +25,11 @@ use tracing::Instrument as _;
 
 use crate::broker::dispatcher::Dispatcher;
 use crate::broker::local::LocalBroker;
+use crate::broker::owner_enforcer::OwnerEnforcer;
+use crate::broker::owner_gate::OwnerGate;
 use crate::broker::producer_order::ProducerOrder;
 use crate::broker::replicas::{Replica, Replicas};
 use crate::broker::resources::Resources;
-use crate::broker::schedule_permissions::SchedulePermissions;
 use crate::broker::storage_limits;
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::recovery::{self, GaugeGuard, RecoveryMetrics};
@@ -156,7 +157,7 @@ impl ReplicaManager {
         let clock = system.clock.for_namespace();
         let dispatcher = Dispatcher::new(clock.clone(), DispatcherMetrics::register(&registry)?);
         let published = PublishMetrics::register(&registry)?;
-        let schedule_gate = SchedulePermissions::new(system).schedule_gate();
+        let owner_gate = OwnerGate::new(system.access.is_on());
         let options = ReplicaOptions {
             group_id,
             stores,
@@ -164,7 +165,7 @@ impl ReplicaManager {
             bootstrap_nodes: bootstrap_nodes_of(record),
             clock: clock.clone(),
             effects: dispatcher.clone(),
-            timer_gate: schedule_gate.clone().map(|gate| gate as _),
+            timer_gate: owner_gate.for_timers(),
         };
         let group = system.group.start_replica(options, &registry).await?;
         dispatcher.follow(group.leadership.clone());
@@ -186,10 +187,11 @@ impl ReplicaManager {
             published,
             namespace,
             access,
+            owner_gate,
             producer_order: ProducerOrder::default(),
             ..system.clone()
         };
-        group.spawn(SchedulePermissions::new(&resources).enforce(schedule_gate));
+        group.spawn(OwnerEnforcer::new(&resources).run());
         group.spawn(storage_limits::replicate(resources.clone()));
         system.archiver.follow(&group, &record.name, (record.origin == 0).then_some(record.created_at_ms));
         let served = resources.clone();

@@ -21,6 +21,7 @@ use super::environment::Environment;
 use super::error::ServerError;
 use crate::admission::resource_usage::disk_bytes;
 use crate::broker::dispatcher::Dispatcher;
+use crate::broker::owner_gate::OwnerGate;
 use crate::config::Config;
 use crate::namespaces::recovery::{self, RecoveryMetrics};
 use crate::node::stores::{Stores, StoresError, StoresOptions};
@@ -39,6 +40,7 @@ pub struct SystemGroup {
     pub stores: Stores,
     pub recovery: RecoveryMetrics,
     pub raft: RaftOptions,
+    pub owner_gate: OwnerGate,
 }
 
 impl SystemGroup {
@@ -68,6 +70,7 @@ impl SystemGroup {
         let raft = config.raft_options().on_disk(disk_bytes(&config.data_dir));
         let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), environment.newest_format);
         let announcer = announcer.with_clock(clock.clone()).in_zone(config.zone.clone());
+        let owner_gate = OwnerGate::new(config.authentication);
         let options = GroupOptions {
             node_id: config.node_id,
             group_id: DEFAULT_GROUP,
@@ -77,7 +80,7 @@ impl SystemGroup {
             raft: raft.clone(),
             clock: clock.clone(),
             effects: dispatcher.clone(),
-            timer_gate: None,
+            timer_gate: owner_gate.for_timers(),
             identity: identity.clone(),
         };
         let started = Group::start(options, config.first_members(), announcer.clone(), registry).await;
@@ -105,7 +108,7 @@ impl SystemGroup {
             group.recovery().gate().clone(),
             group.hibernation().timers().clone(),
         );
-        Ok(SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft })
+        Ok(SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft, owner_gate })
     }
 }
 

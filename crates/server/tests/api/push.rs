@@ -159,3 +159,27 @@ async fn push_needs_read_permission_to_be_changed_and_to_keep_running() {
     send(&root, v1::SetPermissionRequest { permission, ..revoke }).await.unwrap();
     started(&mut tasks).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn neither_a_reused_name_nor_a_rotated_secret_restarts_the_push_of_a_removed_user() {
+    let (directory, (pusher, mut tasks)) = (tempfile::tempdir().unwrap(), fake());
+    let (_cluster, address) = nodes_with(Some(&pusher), directory.path()).await;
+    let [root, ann] = ["root", "ann"].map(|user| Caller::new(address, user));
+    add_user(&root, "ann", false, ["q", "", "q"]).await;
+    send(&ann, declare(0, URL, "")).await.unwrap();
+    let task = started(&mut tasks).await;
+
+    send(&root, v1::RemoveUserRequest { user: "ann".into() }).await.unwrap();
+    stopped(task).await;
+    add_user(&root, "ann", false, ["q", "", "q"]).await;
+    let mut rotate = v1::UpdateQueueRequest { settings: Some(pushing(URL, SECRET)), ..update(URL) };
+    for user in [&ann, &root] {
+        let warnings = send(user, rotate.clone()).await.unwrap().warnings;
+        assert!(warnings.concat().contains("`ann` was removed"), "{warnings:?}");
+    }
+    assert!(tasks.is_empty());
+
+    rotate.settings.as_mut().unwrap().push.as_mut().unwrap().take_ownership = true;
+    assert!(send(&ann, rotate).await.unwrap().warnings.is_empty());
+    started(&mut tasks).await;
+}

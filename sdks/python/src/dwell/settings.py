@@ -90,6 +90,8 @@ class PushSettings:
     """
     keep_previous_secret: bool = False
     """If true, the replaced secret signs too. Set it to start a rotation, and clear it to end one."""
+    take_ownership: bool = False
+    """If true, `update` makes the caller the owner even if the URL is unchanged, which restarts a suspended push."""
     concurrency: int = 0
     """The maximum number of requests in progress, at most 1,000. 0 means 16."""
     timeout: Duration = 0

@@ -14,7 +14,7 @@ use crate::time::parse_duration;
 
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct PushArguments {
-    /// Post each due message to this URL; the first use prints a signing secret
+    /// Post each due message to this URL, with your permissions; the first use prints a signing secret
     #[arg(long, value_name = "URL")]
     push_url: Option<String>,
     /// Maximum number of push requests in progress [server default: 16]
@@ -103,6 +103,7 @@ impl PushArguments {
             retry_after_max_ms: self.push_retry_after_max.map_or(current.retry_after_max_ms, millis),
             secret: self.push_secret_file.as_deref().map(read_secret).transpose()?.unwrap_or_default(),
             keep_previous_secret: current.keep_previous_secret,
+            take_ownership: self.push_url.is_some(),
         })
     }
 }
@@ -154,7 +155,7 @@ mod tests {
         assert!(arguments.declare(QueueSettings::default(), false).unwrap().1.is_some());
         assert!(arguments.declare(QueueSettings::default(), true).unwrap().1.is_none());
         assert!(update("--push-url https://b/", None).unwrap().1.is_some());
-        let moved = PushSettings { url: "https://b/".into(), ..pushing(true) };
+        let moved = PushSettings { url: "https://b/".into(), take_ownership: true, ..pushing(true) };
         assert_eq!(update("--push-url https://b/", Some(pushing(true))).unwrap(), (Some(moved), None));
     }
 

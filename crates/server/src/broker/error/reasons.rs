@@ -39,7 +39,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::QueueHasExclusiveOwner { queue } => new(Reason::QueueOwned).with("queue", queue),
         Refusal::UserExists { user } => new(Reason::UserExists).with("user", user),
         Refusal::ExchangeIsInternal { exchange } => new(Reason::ExchangeInternal).with("exchange", exchange),
-        Refusal::RecallDenied { .. } => new(Reason::PermissionDenied),
+        Refusal::RecallDenied { .. } | Refusal::ScheduleSuspended { .. } => new(Reason::PermissionDenied),
         Refusal::SettingUnknown { .. } => new(Reason::UnknownField),
         Refusal::TooManyCopies { .. } | Refusal::TooMuchCopying { .. } | Refusal::TooMuchRouting { .. } => {
             new(Reason::BatchTooLarge)

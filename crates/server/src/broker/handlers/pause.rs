@@ -9,6 +9,7 @@ use crate::auth::Requirement;
 use crate::broker::context::CallContext;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
+use crate::broker::owner_gate::OwnerGate;
 use crate::broker::resources::Resources;
 use crate::namespaces::restore::pause_to_proto;
 
@@ -17,11 +18,16 @@ use crate::namespaces::restore::pause_to_proto;
 pub struct PauseHandler {
     executor: Executor,
     clock: ClusterClock,
+    owner_gate: OwnerGate,
 }
 
 impl PauseHandler {
     pub fn new(resources: &Resources) -> Self {
-        Self { executor: Executor::new(resources), clock: resources.clock.clone() }
+        Self {
+            executor: Executor::new(resources),
+            clock: resources.clock.clone(),
+            owner_gate: resources.owner_gate.clone(),
+        }
     }
 
     #[tracing::instrument(skip_all)]
@@ -51,6 +57,8 @@ impl PauseHandler {
         self.record_accepted_loss().await?;
         let is_paused = self.executor.group().read(Consistency::Linearizable, Machine::is_paused).await?;
         if is_paused {
+            // Resuming fires the schedules that are due.
+            self.owner_gate.wait(self.executor.group()).await?;
             self.executor.execute(Command::ResumeNamespace(ResumeNamespace {})).await?;
         }
         Ok(v1::ResumeNamespaceResponse { resumed: is_paused })

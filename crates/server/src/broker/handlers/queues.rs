@@ -16,7 +16,7 @@ use dwell_proto::v1;
 
 use self::settings::settings_of;
 use crate::auth::Requirement;
-use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::{Executor, inspected, texts};
@@ -60,13 +60,13 @@ impl QueuesHandler {
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
         let declare = validate::declare_queue(request)?;
-        self.check_push(&declare.queue, &declare.settings)?;
+        self.check_push(call, &declare.queue, &declare.settings)?;
         let lacking = redeclaration::forbidden(&declare, |need| call.caller.meets(need));
         let denial = |action: DeclareAction| {
             lacking.iter().find(|(of, _)| *of == action).map(|(_, need)| RequestError::from(call.caller.deny(need)))
         };
         let forbidden = lacking.iter().map(|(action, _)| i32::from(*action)).collect();
-        let command = scoped_to(&call.principal, Command::DeclareQueue(DeclareQueue { forbidden, ..declare.clone() }));
+        let command = call.own(Command::DeclareQueue(DeclareQueue { forbidden, ..declare.clone() }));
         let mut response = v1::DeclareQueueResponse::default();
         match self.admission.propose_queue(command, declare.queue.clone()).await {
             Ok(Reply::QueueDeclared { created }) => response.created = created,
@@ -107,9 +107,9 @@ impl QueuesHandler {
         request: v1::UpdateQueueRequest,
     ) -> Result<v1::UpdateQueueResponse, RequestError> {
         let command = validate::update_queue(request)?;
-        self.check_push(&command.queue, &command.settings)?;
+        self.check_push(call, &command.queue, &command.settings)?;
         let queue = command.queue.clone();
-        self.executor.execute(scoped_to(&call.principal, Command::UpdateQueue(command))).await?;
+        self.executor.execute(call.own(Command::UpdateQueue(command))).await?;
         Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await? })
     }
 
@@ -160,14 +160,20 @@ impl QueuesHandler {
         Ok(v1::GetQueueCountsResponse { counts: Some(counts_to_proto(queue.counts)) })
     }
 
-    fn check_push(&self, queue: &str, settings: &QueueSettings) -> Result<(), Invalid> {
+    fn check_push(&self, call: &CallContext, queue: &str, settings: &QueueSettings) -> Result<(), RequestError> {
         let Some(push) = &settings.push else { return Ok(()) };
+        if call.caller.is_external() {
+            let lacking = "a local account, which push settings require: push would outlast a single sign-on \
+                account's removal at the provider";
+            return Err(call.caller.deny_with(lacking).into());
+        }
         if let Some(exchange) = queue.strip_suffix(HOLDING_QUEUE_SUFFIX) {
             let problem = format!("cannot be set on a holding queue; set it on a queue that is bound to `{exchange}`");
-            return Err(Invalid { field: "settings.push".into(), problem });
+            return Err(Invalid { field: "settings.push".into(), problem }.into());
         }
         let checked = self.pusher.check(&push.url);
-        checked.map_err(|error| Invalid { field: "settings.push.url".into(), problem: format!("is refused: {error}") })
+        let refused = |error| Invalid { field: "settings.push.url".into(), problem: format!("is refused: {error}") };
+        Ok(checked.map_err(refused)?)
     }
 
     /// Restarts a queue's idle timer. A queue with a session needs no log entry, because closing the session restarts

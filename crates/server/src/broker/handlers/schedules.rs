@@ -18,15 +18,15 @@ use self::convert::{firing_to_proto, schedule_to_proto};
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::principal::fairness_key;
 use crate::auth::Requirement;
-use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, inspected};
 use crate::broker::handlers::time_zones::TimeZonesHandler;
+use crate::broker::owner_gate::OwnerGate;
 use crate::broker::page::{Page, after};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
-use crate::broker::schedule_permissions::SchedulePermissions;
 use crate::broker::validate;
 use crate::broker::validate::Limits;
 use crate::namespaces::namespace::Namespace;
@@ -39,7 +39,7 @@ const DECLARED_NEXT_MAX: usize = 3;
 pub struct SchedulesHandler {
     executor: Executor,
     admission: WriteAdmission,
-    permissions: SchedulePermissions,
+    owner_gate: OwnerGate,
     tzdb: TimeZonesHandler,
     namespace: Namespace,
     clock: ClusterClock,
@@ -52,7 +52,7 @@ impl SchedulesHandler {
         Self {
             executor: Executor::new(resources),
             admission: WriteAdmission::new(resources),
-            permissions: SchedulePermissions::new(resources),
+            owner_gate: resources.owner_gate.clone(),
             tzdb: TimeZonesHandler::new(resources),
             namespace: resources.namespace.clone(),
             clock: resources.clock.clone(),
@@ -75,7 +75,7 @@ impl SchedulesHandler {
         self.admission.check_schedule(&command).await?;
         let (schedule, mut definition) = (command.schedule.clone(), command.definition.clone());
         let wants_pause = command.paused;
-        let command = scoped_to(&call.principal, Command::DeclareSchedule(Box::new(command)));
+        let command = call.own(Command::DeclareSchedule(Box::new(command)));
         let Reply::ScheduleDeclared { created } = self.executor.propose(command).await? else {
             return Err(RequestError::UnexpectedReply);
         };
@@ -131,7 +131,7 @@ impl SchedulesHandler {
         request: v1::ResumeScheduleRequest,
     ) -> Result<v1::ResumeScheduleResponse, RequestError> {
         check(&request.schedule)?;
-        self.permissions.check_may_fire(&request.schedule).await?;
+        self.owner_gate.wait(self.executor.group()).await?;
         self.executor.execute(control(request.schedule, ScheduleControl::Resume)).await?;
         Ok(v1::ResumeScheduleResponse {})
     }
@@ -143,7 +143,7 @@ impl SchedulesHandler {
         request: v1::TriggerScheduleRequest,
     ) -> Result<v1::TriggerScheduleResponse, RequestError> {
         check(&request.schedule)?;
-        self.permissions.check_may_fire(&request.schedule).await?;
+        self.owner_gate.wait(self.executor.group()).await?;
         // Triggering a schedule publishes a message, so the quotas and resource limits for publishing apply.
         self.namespace.admit_publish(Growth::UNKNOWN).map_err(|reached| self.admission.over_quota(reached))?;
         let _in_flight = self.admission.admit_bytes(0)?;

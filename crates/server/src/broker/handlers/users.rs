@@ -11,18 +11,16 @@ use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, accepted};
+use crate::broker::owner_gate::OwnerGate;
 use crate::broker::page::{Page, after};
 use crate::broker::resources::Resources;
-use crate::broker::schedule_permissions::SchedulePermissions;
 use crate::broker::validate;
-use crate::broker::write_grants::WriteGrants;
 
 /// Handles requests that manage users.
 #[derive(Clone)]
 pub struct UsersHandler {
     executor: Executor,
-    permissions: SchedulePermissions,
-    write_grants: WriteGrants,
+    owner_gate: OwnerGate,
     catalog_sync: CatalogSync,
 }
 
@@ -30,8 +28,7 @@ impl UsersHandler {
     pub fn new(resources: &Resources) -> Self {
         Self {
             executor: Executor::new(resources),
-            permissions: SchedulePermissions::new(resources),
-            write_grants: WriteGrants::new(resources),
+            owner_gate: resources.owner_gate.clone(),
             catalog_sync: resources.catalog_sync.clone(),
         }
     }
@@ -44,9 +41,6 @@ impl UsersHandler {
     ) -> Result<v1::AddUserResponse, RequestError> {
         let of_call = call.named_namespace();
         let (put, secret) = validate::add_user(request, of_call)?;
-        // A previously removed user may have had the same name. Pause any schedules that the old user left behind, so
-        // that creating the new user does not reactivate them.
-        self.permissions.pause_forbidden(&put.user).await?;
         self.put_user(put, secret).await?;
         Ok(v1::AddUserResponse {})
     }
@@ -60,7 +54,6 @@ impl UsersHandler {
         let user = request.user;
         validate::user_name("user", &user)?;
         let (removed, unconfirmed_node_ids) = self.change(Command::RemoveUser(RemoveUser { user })).await?;
-        self.write_grants.wait_until_current().await?;
         let Reply::UserRemoved { queues, exchanges, schedules } = removed else {
             return Err(RequestError::UnexpectedReply);
         };
@@ -89,15 +82,7 @@ impl UsersHandler {
     ) -> Result<v1::SetPermissionResponse, RequestError> {
         let of_call = call.named_namespace();
         let put = validate::set_permission(request, of_call)?;
-        let (user, is_of_default) = (put.user.clone(), put.namespace.is_empty());
-        let unconfirmed_node_ids = self.put_user(put, None).await?;
-        // Only schedules in the `default` namespace are paused here. In other namespaces, the leader pauses the
-        // schedules when it applies the permission change.
-        if is_of_default {
-            self.permissions.pause_forbidden(&user).await?;
-            self.write_grants.wait_until_current().await?;
-        }
-        Ok(v1::SetPermissionResponse { unconfirmed_node_ids })
+        Ok(v1::SetPermissionResponse { unconfirmed_node_ids: self.put_user(put, None).await? })
     }
 
     #[tracing::instrument(skip_all, fields(user = %request.user))]
@@ -178,6 +163,7 @@ impl UsersHandler {
         if !unconfirmed.is_empty() {
             tracing::warn!(nodes = ?unconfirmed, "some nodes have not confirmed a change to the users");
         }
+        self.owner_gate.wait(self.executor.group()).await?;
         Ok((accepted(reply)?, unconfirmed))
     }
 }

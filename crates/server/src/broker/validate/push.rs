@@ -37,7 +37,9 @@ pub(super) fn push_settings(given: v1::PushSettings) -> Checked<PushSettings> {
         },
         secret: if given.secret.is_empty() { None } else { Some(secret(&given.secret)?) },
         keep_previous_secret: given.keep_previous_secret,
+        take_ownership: given.take_ownership,
         owner: String::new(),
+        owner_id: 0,
     })
 }
 

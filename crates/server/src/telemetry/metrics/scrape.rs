@@ -262,8 +262,8 @@ fn record_sums(summaries: &[Option<Summary>], scrape: &Registry) -> prometheus::
         ),
         (
             "dwell_schedules_forbidden",
-            "Schedules that were paused automatically, because their owner was removed or lost write permission. \
-             Each counts until a user resumes, pauses or deletes it.",
+            "Schedules that are suspended, because their owner was removed or lost access. Each counts until the \
+             access returns, or a user redeclares, pauses or deletes it.",
             sum(|it| it.schedules_forbidden),
         ),
         (
