@@ -1,5 +1,7 @@
 //! `dwell user`: manages users.
 
+mod owned_work;
+
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -7,6 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use dwell_client::{AuthMethods, Client, DEFAULT_NAMESPACE, Error, Permission, User, UserRemoved};
 use serde_json::{Value, json};
 
+use self::owned_work::{OwnedWork, namespaces_of};
 use crate::arguments::{ConfirmArguments, GlobalArguments, password};
 use crate::errors::unconfirmed::Unconfirmed;
 use crate::output::{self, OutputFormat, add_fields, json_fields};
@@ -38,8 +41,8 @@ pub enum UserCommand {
     List,
     /// Remove a user and close their streams
     ///
-    /// Queues, exchanges and schedules that the user declared are kept. The schedules stop firing until another user
-    /// redeclares them.
+    /// Queues, exchanges and schedules that the user declared are kept. The user's schedules and push URLs are
+    /// suspended until someone declares or sets them again, and are listed.
     ///
     /// The last administrator cannot be removed. Exits with status 3 if a node has not confirmed the removal.
     Remove {
@@ -169,20 +172,24 @@ pub async fn run(global: &GlobalArguments, command: UserCommand) -> anyhow::Resu
             purge(&client, &name, global.output).await
         }
         UserCommand::Remove { name, purge: false, confirm } => {
-            confirm.ask(&format!("This removes user `{name}` and their permissions, and stops their schedules."))?;
+            confirm.ask(&format!(
+                "This removes user `{name}` and their permissions, and suspends their schedules and push URLs."
+            ))?;
+            let namespaces = namespaces_of(&client, &name).await?;
             let UserRemoved { queues, exchanges, schedules, unconfirmed_node_ids } = client.remove_user(&name).await?;
-            let value = json!({
+            let suspended = OwnedWork::list(&client, &name, namespaces).await;
+            let mut value = json!({
                 "user": name, "removed": true, "queues": queues, "exchanges": exchanges, "schedules": schedules
             });
             let left = match (queues, exchanges, schedules) {
                 (0, 0, 0) => String::new(),
                 _ => format!(
-                    "; kept {} that the user declared (use --purge to delete them). The schedules will not fire \
-                     until another user declares them",
+                    "; kept {} that the user declared (use --purge to delete them)",
                     objects_text(queues, exchanges, schedules)
                 ),
             };
-            print_change(global.output, format!("user {name}: removed{left}"), value, unconfirmed_node_ids)
+            suspended.add_to(&mut value);
+            print_change(global.output, format!("user {name}: removed{left}{suspended}"), value, unconfirmed_node_ids)
         }
         UserCommand::SetAuthMethods { name, auth_methods } => {
             let unconfirmed = client.set_auth_methods(&name, to_auth_methods(&auth_methods)).await?;
@@ -212,6 +219,7 @@ fn objects_text<T: std::fmt::Display>(queues: T, exchanges: T, schedules: T) -> 
 /// Removes a user and deletes the queues, exchanges and schedules that the user declared. The user is removed first, to
 /// prevent new declarations during the cleanup.
 async fn purge(client: &Client, name: &str, format: OutputFormat) -> anyhow::Result<()> {
+    let namespaces = namespaces_of(client, name).await?;
     let removed = match client.remove_user(name).await {
         Err(error) if !matches!(error, Error::NotFound(_)) => return Err(error.into()),
         removed => removed.map(|removed| removed.unconfirmed_node_ids),
@@ -223,9 +231,11 @@ async fn purge(client: &Client, name: &str, format: OutputFormat) -> anyhow::Res
             "user {name} was removed{unconfirmed}, but some of their objects remain; run the command again to finish"
         )
     })?;
-    let text = format!("user {name}: removed along with {}", objects_text(queues, exchanges, schedules));
+    let suspended = OwnedWork::list(client, name, namespaces).await;
+    let text = format!("user {name}: removed along with {}{suspended}", objects_text(queues, exchanges, schedules));
     let purged = json!({ "queues": queues, "exchanges": exchanges, "schedules": schedules });
-    let value = json!({ "user": name, "removed": true, "purged": purged });
+    let mut value = json!({ "user": name, "removed": true, "purged": purged });
+    suspended.add_to(&mut value);
     match removed {
         Ok(unconfirmed) => print_change(format, text, value, unconfirmed),
         Err(unknown) if queues + exchanges + schedules == 0 => Err(unknown.into()),
