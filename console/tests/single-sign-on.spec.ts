@@ -7,10 +7,12 @@ import { ConsoleUi } from "./support/ui";
 const ADA = "ada@example.com";
 const BUTTON = "Log in with single sign-on";
 const FINISH = "/api/v1/session/sso/finish";
+const TICK = { every: "1s", message: { queue: "emails" } };
 
-const test = base.extend<{ nodes: number; trustsProvider: boolean; provider: IdentityProvider }>({
+const test = base.extend<{ nodes: number; trustsProvider: boolean; lifetime: string; provider: IdentityProvider }>({
   nodes: [1, { option: true }],
   trustsProvider: [true, { option: true }],
+  lifetime: ["1h", { option: true }],
   ignoreHTTPSErrors: true,
   // biome-ignore lint/correctness/noEmptyPattern: Playwright reads a fixture's dependencies from this pattern.
   provider: async ({}, use, { outputDir }) => {
@@ -21,7 +23,7 @@ const test = base.extend<{ nodes: number; trustsProvider: boolean; provider: Ide
     provider.stop();
   },
   otherOrigins: ({ provider }, use) => use([provider.issuer]),
-  clusterOptions: ({ provider, nodes, trustsProvider }, use, testInfo) => {
+  clusterOptions: ({ provider, nodes, trustsProvider, lifetime }, use, testInfo) => {
     const secretFile = testInfo.outputPath("client-secret");
     writeFileSync(secretFile, `${CLIENT_SECRET}\n`, { mode: 0o600 });
     function settings(consoleUrl: string) {
@@ -31,7 +33,9 @@ const test = base.extend<{ nodes: number; trustsProvider: boolean; provider: Ide
         DWELL_OIDC_CLIENT_ID: "dwell",
         DWELL_OIDC_CLIENT_SECRET_FILE: secretFile,
         DWELL_OIDC_REDIRECT_URL: `${consoleUrl}/login/callback`,
-        DWELL_OIDC_GROUPS: '[{group="support", view="emails"}, {group="on-call", configure="emails"}]',
+        DWELL_OIDC_GROUPS: `[{group="support", view="emails"}, {group="on-call", configure="emails"},
+          {group="dev", configure=".*", write=".*", read=".*"}]`,
+        DWELL_OIDC_SCHEDULE_LIFETIME_MS: lifetime,
         NO_PROXY: "localhost",
         ...(trustsProvider && { DWELL_OIDC_CA_FILE: provider.certificateFile }),
       };
@@ -49,6 +53,48 @@ async function signOn(page: Page, account: string, url = "/queues") {
   await ui.fill({ Account: account });
   await ui.button("Continue").click();
 }
+
+/** Declares a schedule or a queue in the page's session. */
+async function put(page: Page, path: string, data: object) {
+  const headers = { "X-CSRF-Token": (await (await page.request.get("/api/v1/session")).json()).csrf_token };
+  return page.request.put(`/api/v1${path}`, { headers, data });
+}
+
+const suspended = (reason: string) => ({ paused: true, warnings: [expect.stringContaining(reason)] });
+
+test("a schedule needs its owner's group, and a push URL is refused", async ({ page, broker, provider, ui }) => {
+  const logIn = async (group: string) => {
+    provider.accounts.ada = { email: ADA, groups: [group] };
+    await signOn(page, "ada");
+    await ui.expectText(ADA);
+  };
+  await broker.createQueue("emails");
+  await logIn("dev");
+  await expect(await put(page, "/schedules/tick", TICK)).toBeOK();
+  const push = await put(page, "/queues/hooks", { push: { url: "http://127.0.0.1/" } });
+  expect(await push.json()).toMatchObject({ code: "permission_denied" });
+
+  await logIn("support");
+  await expect.poll(() => broker.schedule("tick")).toMatchObject(suspended("may not write"));
+  await logIn("dev");
+  await expect.poll(() => broker.schedule("tick")).toMatchObject({ paused: false });
+});
+
+test.describe("with a short schedule lifetime", () => {
+  test.use({ lifetime: "3s" });
+
+  test("a schedule is suspended until its owner logs in again", async ({ page, broker, provider, ui }) => {
+    await broker.createQueue("emails");
+    provider.accounts.ada = { email: ADA, groups: ["dev"] };
+    await signOn(page, "ada");
+    await ui.expectText(ADA);
+    await expect(await put(page, "/schedules/tick", TICK)).toBeOK();
+    await expect.poll(() => broker.schedule("tick")).toMatchObject(suspended("has not logged in"));
+    const { fired } = await broker.schedule("tick");
+    await signOn(page, "ada");
+    await expect.poll(async () => (await broker.schedule("tick")).fired).toBeGreaterThan(fired);
+  });
+});
 
 test("groups decide what a user may do, at every login", async ({ page, cluster, broker, provider, ui }) => {
   await broker.createQueue("emails");

@@ -9,10 +9,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use dwell_client::{
-    Backoff, Client, MutationOutcome, PublishMessage, PushFormat, PushSettings, QueueSettings, ScheduleDefinition,
-    Target,
+    Backoff, Client, ClientOptions, MutationOutcome, NamespaceSettings, Permission, PublishMessage, PushFormat,
+    PushSettings, QueueSettings, ScheduleDefinition, Target,
 };
-use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, has_metric, until};
+use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, has_metric, now_ms, until};
+use dwell_test_support::login::known;
 use http::StatusCode;
 use http::request::Parts;
 use ring::hmac;
@@ -23,6 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::command_line::Shell;
 
 const ALLOW: (&str, &str) = ("DWELL_PUSH_ALLOW", r#"["127.0.0.1"]"#);
+const PASSWORD: &str = "the first password";
 
 /// A request that has arrived. Dropping it answers 200.
 struct Call {
@@ -358,4 +360,73 @@ async fn guide_examples_work() {
     let cluster = TestCluster::start_nodes(1, &[ALLOW]).await.unwrap();
     crate::docs::check_page_on(&cluster, "docs/guides/push.md", &[("HOOKS_URL", endpoint.url.as_str())]).await;
     while endpoint.next().await.head.uri != "/hooks/orders/17" {}
+}
+
+/// Returns a client of `user`, who may use everything in the client's namespace.
+async fn new_user(cluster: &TestCluster, admin: &Client, user: &str) -> Client {
+    admin.add_user(user, Some(PASSWORD.into()), false, everything(), None).await.unwrap();
+    let client = Client::connect_with(cluster.client_addresses(), ClientOptions::default().login(user, PASSWORD));
+    client.unwrap().with_namespace(admin.namespace())
+}
+
+fn everything() -> Permission {
+    Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), ..Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn the_work_of_a_removed_user_stays_suspended_in_every_namespace_until_it_is_taken_over() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("password").display().to_string();
+    std::fs::write(&file, PASSWORD).unwrap();
+    let users = [("DWELL_AUTHENTICATION", "true"), ("DWELL_INITIAL_PASSWORD_FILE", file.as_str())];
+    let cluster = TestCluster::start(&[ALLOW, users[0], users[1], STEADY[0], STEADY[1]]).await.unwrap();
+    let options = ClientOptions::default().login("admin", PASSWORD);
+    let root = Client::connect_with(cluster.client_addresses(), options).unwrap();
+    known(&root).await;
+    root.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
+    root.with_namespace("shop").set_permission("admin", everything()).await.unwrap();
+    let shell = Shell { servers: cluster.client_addresses() };
+    let tick = || ScheduleDefinition::every(Duration::from_millis(100)).message(PublishMessage::new("ticks", "tick"));
+
+    for namespace in ["default", "shop"] {
+        let run = async |line: &str| {
+            shell.run_ok(&format!("{line} --namespace {namespace} --user admin --password-file {file}")).await
+        };
+        let (admin, mut endpoint) = (root.with_namespace(namespace), Endpoint::start().await);
+        let leaver = new_user(&cluster, &admin, namespace).await;
+        until("the user is known", async || leaver.declare_queue("ticks", QueueSettings::default()).await.is_ok())
+            .await;
+        leaver.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
+        leaver.declare_schedule("tick", tick()).await.unwrap();
+
+        let listed = run(&format!("user remove {namespace} --yes")).await;
+        for work in ["schedule `tick`", "push `hooks`"] {
+            assert!(listed.contains(&format!("suspended {work} in namespace `{namespace}`")), "{listed}");
+        }
+        let removed_at_ms = now_ms() as i64;
+        new_user(&cluster, &admin, namespace).await;
+        admin.publish_one(PublishMessage::new("hooks", "salary")).await.unwrap();
+        run("queue update hooks --push-rotate-secret").await;
+        cluster.kill_all().await.unwrap();
+        cluster.start_all().unwrap();
+        known(&root).await;
+        run("queue update hooks --push-end-rotation").await;
+
+        let explains = |text: &str| text.contains(&format!("its owner `{namespace}` was removed"));
+        until("the queue's health gives the reason", async || {
+            admin.describe_queue("hooks").await.is_ok_and(|queue| explains(&queue.health.unwrap().explanation))
+        })
+        .await;
+        let schedule = admin.list_schedules("").await.unwrap().remove(0);
+        assert!(schedule.paused && explains(&schedule.warnings.concat()), "{schedule:?}");
+        let fired = admin.receive("ticks", 1000, Duration::ZERO).await.unwrap();
+        assert!(fired.iter().all(|delivery| delivery.published_at_ms <= removed_at_ms));
+        assert!(endpoint.calls.is_empty());
+
+        run(&format!("queue update hooks --push-url {}", endpoint.url)).await;
+        assert_eq!(endpoint.next().await.body, "salary");
+        admin.declare_schedule("tick", tick()).await.unwrap();
+        until("the schedule fires", async || admin.queue_counts("ticks").await.unwrap().ready > 0).await;
+    }
 }

@@ -201,10 +201,16 @@ async fn a_schedule_fires_only_while_its_original_owner_may_write() {
     assert!(matches!(shop.resume_schedule("taken").await, Err(Error::PermissionDenied(_))));
     assert!(matches!(admin.trigger_schedule("taken").await, Err(Error::PermissionDenied(_))));
 
+    admin.set_permission("shop", Permission { write: ".*".into(), ..less.clone() }).await.unwrap();
+    assert_eq!(paused().await, [false, false]);
+
     admin.remove_user("shop").await.unwrap();
-    admin.add_user("shop", None, false, less, None).await.unwrap();
     assert_eq!(paused().await, [true, true]);
-    admin.resume_schedule("mine").await.unwrap();
+    admin.add_user("shop", None, false, less, None).await.unwrap();
+    assert!(matches!(admin.resume_schedule("mine").await, Err(Error::PermissionDenied(_))));
+    let schedule = ScheduleDefinition::every(DEADLINE).message(PublishMessage::new("mine", "tick"));
+    admin.declare_schedule("mine", schedule).await.unwrap();
+    assert_eq!(paused().await, [false, true]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
