@@ -1,11 +1,12 @@
 """The audit log."""
 
+import hashlib
 import json
 
 import pytest
 
 from support import eventually
-from support.node import ADMIN, Node
+from support.node import ADMIN, Node, reserve_port
 
 
 @pytest.fixture
@@ -32,7 +33,7 @@ def test_a_session_and_its_bulk_actions_are_recorded(node):
     api.delete(f"/queues/{target}", headers=csrf)
     api.delete("/session", headers=csrf)
 
-    assert [it["event"] for it in records(node, user="admin", session=True)] == ["login", "logout"]
+    assert [it["event"] for it in records(node, user="admin", session=True)] == ["login", *["call"] * 4, "logout"]
     assert {it["credentials"] for it in records(node, event="login")} == {"password"}
     reschedule, recall, move, delete = records(node, user="admin", namespace="default", outcome="Ok", count=25)
     assert reschedule["arguments"]["time"] == {"delay_ms": 3_600_000}
@@ -41,6 +42,44 @@ def test_a_session_and_its_bulk_actions_are_recorded(node):
     assert move["arguments"]["to_queue"] == delete["queue"] == target
     events = node.api.get(f"/queues/{source}/history", id="m1")["events"]
     assert [it["user"] for it in events] == [None, "admin", "admin"]
+
+
+def test_every_read_of_messages_is_recorded_with_its_filter_and_count(node):
+    api, queue = node.api, node.api.new_queue()
+    api.publish_all(queue, [{"id": f"m{n}", "body": "private-body", "headers": {"n": str(n % 2)}} for n in range(50)])
+    api.post(f"/queues/{queue}/nack", {"leases": [api.receive(queue)[0]["lease"]], "reject": True, "error": "private-"})
+    api.post(f"/queues/{queue}/ack", {"leases": [api.receive(queue)[0]["lease"]]})
+    for command, operation, count in [
+        (["export", queue, "--id-prefix", "m4"], "ExportMessages", 11),
+        (["browse", queue, "--state", "ready", "--with-bodies", "--limit", "7"], "BrowseMessages", 7),
+        (["search", "--header", "n=1"], "SearchMessages", 24),
+        (["get", queue, "--message-id", "m9"], "GetMessage", 1),
+        (["get", queue, "--message-id", "m1"], "GetHistory", 3),
+        (["attempts", queue, "--message-id", "m1"], "GetJobHistory", 3),
+        (["finished", queue], "ListFinishedJobs", 1),
+        (["errors", queue], "ListErrorGroups", 1),
+    ]:
+        node.cli(*command)
+        assert records(node, operation, user="admin", outcome="Ok", count=count), command
+    assert records(node, "ExportMessages")[0]["arguments"]["filter"] == {"message_id_prefix": "m4"}
+    assert not records(node, "/Receive") + records(node, "/Publish") + records(node, "/DescribeQueue")
+    assert "private-" not in node.log()
+
+
+def test_the_traffic_of_a_session_is_recorded(node):
+    queue, api = node.api.new_queue(), node.client()
+    csrf = {"X-CSRF-Token": api.post("/session", {"user": ADMIN[0], "password": ADMIN[1]})["csrf_token"]}
+    # The node streams a response as large as the second one.
+    for body in ["private-body", "private-body" * 20_000]:
+        for _ in range(3):
+            api.post(f"/queues/{queue}/messages", {"body": body}, headers=csrf)
+        received = api.post(f"/queues/{queue}/receive", {"messages_max": 3}, headers=csrf)["messages"]
+        failed, *done = [it["lease"] for it in received]
+        api.post(f"/queues/{queue}/ack", {"leases": done}, headers=csrf)
+        api.post(f"/queues/{queue}/nack", {"leases": [failed], "reject": True, "error": "private-error"}, headers=csrf)
+    found = [(it["method"].rpartition("/")[2], it["count"]) for it in records(node, session=True, outcome="Ok")]
+    assert found == [*[("Publish", 1)] * 3, ("Receive", 3), ("Ack", 2), ("Nack", 1)] * 2
+    assert "private-" not in node.log()
 
 
 def test_a_recall_over_all_queues_names_each_queue(node):
@@ -69,14 +108,17 @@ def test_denials_are_recorded_and_summaries_survive_a_shutdown(node):
     api.fails(403, "permission_denied", "POST", f"/queues/{queue}/messages", {"body": "private-body"})
     for _ in range(105):
         api.fails(403, "permission_denied", "GET", f"/queues/{queue}/messages?state=ready")
+    api.fails(403, "permission_denied", "DELETE", f"/queues/{queue}")
     for name in ["nobody", "admin", user[0]]:
         node.client((name, "private-typo")).fails(401, "unauthenticated", "GET", "/queues")
     node.process.terminate()
     node.process.wait()
 
-    publish, browse, *_, summary = records(node, event="denied", user=user[0])
+    publish, browse, *_, deletion, summary = records(node, event="denied", user=user[0])
     assert queue in publish["error"]
-    assert (browse["queue"], summary["summarized"]) == (queue, 6)
+    assert browse["queue"] == deletion["queue"] == queue
+    assert deletion["method"].endswith("/DeleteQueue")
+    assert (summary["summarized"], summary["names"], summary["addresses"]) == (5, [queue], ["127.0.0.1"])
     assert [it["users"] for it in records(node, event="login_refused")] == [[], ["admin", user[0]]]
     assert "private-" not in node.log()
 
@@ -128,3 +170,20 @@ def test_a_missing_csrf_token_is_recorded_and_does_not_prevent_a_logout(node):
     api.delete("/session", status=204)
     assert not api.session.cookies
     api.fails(401, "unauthenticated", "GET", "/queues", cookies=cookies)
+
+
+def test_failed_sign_ons_are_throttled_and_recorded(tmp_path):
+    with reserve_port() as closed:
+        settings = {
+            "oidc_issuer": f"http://127.0.0.1:{closed.getsockname()[1]}",
+            "oidc_client_id": "dwell",
+            "oidc_groups": [{"group": "staff", "view": ".*"}],
+            "oidc_redirect_url": "http://127.0.0.1/login/callback",
+        }
+        with Node(tmp_path, users=True, **settings) as node:
+            api = node.wait_until_ready().client()
+            body = {"secret": "s", "query": f"code=invented&state={hashlib.sha256(b'state:s').hexdigest()}"}
+            statuses = [api.request("POST", "/session/sso/finish", body).status_code for _ in range(200)]
+            assert statuses[:10] == [503] * 10
+            assert statuses.count(429) > 150
+            assert "too many logins" in records(node, event="login_refused")[0]["error"]

@@ -53,6 +53,8 @@ pub mod metadata {
     pub const CALLER: &str = "dwell-caller";
     /// The header that accompanies [`CALLER`] and carries the client's address.
     pub const CALLER_ADDRESS: &str = "dwell-caller-address";
+    /// The header that accompanies [`CALLER`] if the call belongs to a console session.
+    pub const CALLER_IN_SESSION: &str = "dwell-caller-in-session";
     /// The request header in which a gateway or proxy names its client's address. A node accepts it only from its own
     /// AMQP gateway and from trusted proxies.
     pub const FORWARDED_FOR: &str = "x-forwarded-for";

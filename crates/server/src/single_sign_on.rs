@@ -5,4 +5,5 @@
 
 pub mod provider;
 pub mod mapping;
+mod throttle;
 pub mod service;

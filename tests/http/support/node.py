@@ -13,6 +13,7 @@ from support.api import Api
 
 ADMIN = ("admin", "the-admin-password")
 LISTENERS = ["client", "peer", "http", "amqp", "api"]
+TOML_SEPARATORS = (", ", " = ")
 
 
 def reserve_port():
@@ -70,7 +71,7 @@ class Node:
         return Api(self.url + prefix, auth, self.ca_file)
 
     def __enter__(self):
-        lines = [f"{key} = {json.dumps(value)}\n" for key, value in self.settings.items()]
+        lines = [f"{key} = {json.dumps(value, separators=TOML_SEPARATORS)}\n" for key, value in self.settings.items()]
         config = self._write("dwell.toml", "".join(lines).encode())
         command = [os.environ["DWELL_BINARY"], "server", "--config", config, *self.arguments]
         with open(self.directory / "log", "ab") as log:

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use dwell_api::{Operation as _, Payload};
+use dwell_api::{MessageStream, Operation as _, Payload};
 use dwell_proto::v1;
+use futures::StreamExt as _;
 use parking_lot::Mutex;
 use prost::Name;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use super::class::{Class, Effect, replacements};
+use super::class::Class;
+use super::effect::{Effect, leases_of, replacements};
 use super::fields;
 use super::log::{AuditLog, Limit, Subject};
 
@@ -26,9 +28,12 @@ pub struct Origin {
     pub user: Arc<str>,
     /// The client's address, or empty if it is unknown.
     pub from: Arc<str>,
+    /// Whether a person made the call in a console session.
+    pub is_in_session: bool,
     pub namespace: Arc<str>,
     /// The operation's gRPC path.
     pub method: &'static str,
+    pub class: Class,
 }
 
 /// The audit record of a call. Clones share it, and the default records nothing.
@@ -40,7 +45,6 @@ pub struct CallAudit(Option<Arc<Call>>);
 struct Call {
     log: Arc<AuditLog>,
     origin: Origin,
-    class: Class,
     pending: Mutex<Option<Record>>,
 }
 
@@ -49,6 +53,8 @@ struct Record {
     arguments: Value,
     result: Value,
     effect: Effect,
+    /// The number of leases that the request names.
+    leases: usize,
     /// The number of messages that a bulk operation has changed in each queue.
     queues: BTreeMap<String, u64>,
     /// The sequence numbers that a bulk operation has selected by handle, by queue.
@@ -57,7 +63,7 @@ struct Record {
 
 impl CallAudit {
     pub fn new(log: Arc<AuditLog>, origin: Origin) -> CallAudit {
-        CallAudit(Some(Arc::new(Call { log, class: Class::of(origin.method), origin, pending: Mutex::default() })))
+        CallAudit(Some(Arc::new(Call { log, origin, pending: Mutex::default() })))
     }
 
     /// Returns the record for one request on a stream, which a gateway may have sent for the clients at `addresses`.
@@ -73,30 +79,68 @@ impl CallAudit {
     }
 
     /// Notes the call's arguments, if it will have a record. Of a stream, only the first request is kept.
-    pub fn begin<M: Name>(&self, request: &M, is_denied: bool) {
+    pub fn begin<M: Name + 'static>(&self, request: &M, is_denied: bool) {
         if let Some(call) = self.0.as_ref().filter(|call| call.keeps_arguments(is_denied)) {
-            call.pending.lock().get_or_insert_with(|| Record { arguments: fields::of(request), ..Record::default() });
+            call.pending.lock().get_or_insert_with(|| Record {
+                arguments: fields::of(request),
+                leases: leases_of(request),
+                ..Record::default()
+            });
         }
     }
 
     /// Records that the handler returned `response`. A bulk operation goes on, and must report its [`Self::progress`].
+    /// So does a read that streams its results, which must be passed to [`Self::follow`].
     pub fn succeed<R: Payload>(&self, response: &R) {
         let Some(call) = self.0.as_ref().filter(|_| R::Message::NAME != v1::MutationProgress::NAME) else { return };
+        if call.origin.class == Class::Content && response.as_message().is_none() {
+            return;
+        }
         let Some(mut record) = call.pending.lock().take() else { return };
-        if call.class != Class::Read {
-            let reported = Effect::of(response, call.origin.method == v1::RecallRequest::PATH);
-            record.effect = Effect { count: reported.count.or(record.effect.count), ..reported };
-            record.result = response.as_message().map(fields::of).unwrap_or_default();
+        match call.origin.class {
+            Class::Status => {}
+            Class::Content | Class::Traffic => record.effect = Effect::of_messages(response, record.leases),
+            Class::Targeted | Class::Change => {
+                let reported = Effect::of_change(response, call.origin.method == v1::RecallRequest::PATH);
+                record.effect = Effect { count: reported.count.or(record.effect.count), ..reported };
+                record.result = response.as_message().map(fields::of).unwrap_or_default();
+            }
         }
         call.write(&record, Some(Code::Ok), "");
     }
 
-    /// Notes that the call removed `count` messages, which its response does not tell.
-    pub fn removed(&self, count: u64) {
+    /// Records that the call succeeded with the effect that was [counted](Self::counted).
+    pub fn finish(&self) {
         let Some(call) = &self.0 else { return };
-        if let Some(record) = &mut *call.pending.lock() {
-            record.effect.count = Some(count);
+        let Some(record) = call.pending.lock().take() else { return };
+        call.write(&record, Some(Code::Ok), "");
+    }
+
+    /// Notes that the call removed or returned `count` more messages, for a response that cannot tell.
+    pub fn counted(&self, count: u64) {
+        let Some(call) = &self.0 else { return };
+        if let Some(Record { effect, .. }) = &mut *call.pending.lock() {
+            *effect = Effect::counted(effect.count.unwrap_or(0) + count);
         }
+    }
+
+    /// Records a read when its stream ends or is dropped. `inspect` returns the number of results in a response, and
+    /// whether it is the last one.
+    pub fn follow<M: 'static>(
+        &self,
+        responses: MessageStream<M>,
+        inspect: fn(&M) -> (usize, bool),
+    ) -> MessageStream<M> {
+        let audit = self.clone();
+        MessageStream::new(responses.inspect(move |response| match response.as_ref().map(inspect) {
+            Ok((count, is_last)) => {
+                audit.counted(count as u64);
+                if is_last {
+                    audit.finish();
+                }
+            }
+            Err(status) => audit.fail(status),
+        }))
     }
 
     /// Notes the validated handles of a bulk operation, of which its arguments show only the first.
@@ -121,12 +165,12 @@ impl CallAudit {
     pub fn progress(&self, progress: &v1::MutationProgress) {
         let Some(call) = &self.0 else { return };
         let Some(before) = call.pending.lock().take() else { return };
-        let effect = Effect { changed: !before.queues.is_empty(), count: Some(before.queues.values().sum()) };
+        let effect = Effect::counted(before.queues.values().sum());
         let record = Record { result: fields::of(progress), effect, ..before };
         if progress.done {
             return call.write(&record, Some(Code::Ok), "");
         }
-        if record.effect.changed && !before.effect.changed {
+        if record.effect.is_significant && !before.effect.is_significant {
             call.write(&record, None, "");
         }
         *call.pending.lock() = Some(record);
@@ -136,7 +180,7 @@ impl CallAudit {
     pub fn published(&self, results: &[v1::PublishResult]) {
         let Some(call) = &self.0 else { return };
         for (queue, sequences) in replacements(results) {
-            let Origin { user, from, namespace, method } = &call.origin;
+            let Origin { user, from, namespace, method, .. } = &call.origin;
             let subject = Subject {
                 event: "replaced",
                 user: user.to_string(),
@@ -172,36 +216,37 @@ impl CallAudit {
 
 impl Call {
     fn keeps_arguments(&self, is_denied: bool) -> bool {
-        match self.class {
-            Class::Traffic => false,
-            Class::Read => is_denied || tracing::enabled!(target: "dwell::audit", tracing::Level::DEBUG),
-            Class::Targeted | Class::Change => true,
+        match self.origin.class {
+            Class::Traffic => self.origin.is_in_session,
+            Class::Status => is_denied || tracing::enabled!(target: "dwell::audit", tracing::Level::DEBUG),
+            Class::Content | Class::Targeted | Class::Change => true,
         }
     }
 
     /// Returns the rate limit for a record. The limits keep a user from quickly filling the disk with the log.
     fn limit(&self, effect: Effect, outcome: Option<Code>) -> Limit {
         use Code::{Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
-        let may_have_changed =
-            effect.changed || matches!(outcome, Some(Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown));
-        match self.class {
-            _ if outcome.is_none() => Limit::Changes(self.origin.method),
-            Class::Change if may_have_changed => Limit::Changes(self.origin.method),
+        let may_have_changed = effect.is_significant
+            || matches!(outcome, Some(Cancelled | DeadlineExceeded | Internal | Unavailable | Unknown));
+        match self.origin.class {
+            _ if outcome.is_none() => Limit::Changes,
+            Class::Change if may_have_changed => Limit::Changes,
             Class::Targeted if may_have_changed => Limit::Targeted,
+            Class::Content | Class::Traffic if effect.is_significant => Limit::Reads,
             _ if outcome == Some(Code::PermissionDenied) => Limit::Denials,
-            Class::Read => Limit::Reads,
+            Class::Status => Limit::Reads,
             _ => Limit::NoEffect,
         }
     }
 
     /// Writes a record. A call that is still running has no `outcome`.
     fn write(&self, record: &Record, outcome: Option<Code>, error: &str) {
-        let Record { arguments, result, effect, queues, handles } = record;
+        let Record { arguments, result, effect, queues, handles, .. } = record;
         // Queues that are known to be unchanged are left out, so that invented names cannot inflate the log.
         let is_uncertain = outcome == Some(Code::Unavailable) || queues.len() > QUEUES_MAX;
         let handles: BTreeMap<_, _> =
             handles.iter().filter(|(queue, _)| is_uncertain || queues.contains_key(*queue)).collect();
-        let Origin { user, from, namespace, method } = &self.origin;
+        let Origin { user, from, is_in_session, namespace, method, .. } = &self.origin;
         // An operation on a namespace belongs to that namespace, whichever one the client has selected.
         let namespace = arguments["name"].as_str().filter(|_| method.ends_with("Namespace")).unwrap_or(namespace);
         let paths = ["/queue", "/target/queue", "/selection/queue", "/binding/queue"];
@@ -224,6 +269,7 @@ impl Call {
             "from": &**from, "namespace": fields::text(namespace), "queue": queue, "arguments": arguments,
             "count": effect.count, "queues": (!queues.is_empty()).then_some(queues), "result": result,
             "error": fields::text(error), "handles": (!handles.is_empty()).then_some(&handles),
+            "session": is_in_session.then_some(true),
         });
         self.log.record(self.limit(*effect, outcome), subject, details);
     }
@@ -246,9 +292,9 @@ mod tests {
 
     use super::*;
 
-    fn call<O: Operation + Name>(log: &Arc<AuditLog>, request: O) -> CallAudit {
-        let origin =
-            Origin { user: "eve".into(), from: "10.0.0.7:1".into(), namespace: "shop".into(), method: O::PATH };
+    fn call<O: Operation + Name>(log: &Arc<AuditLog>, class: Class, request: O) -> CallAudit {
+        let (user, from, namespace) = ("eve".into(), "10.0.0.7:1".into(), "shop".into());
+        let origin = Origin { user, from, is_in_session: false, namespace, method: O::PATH, class };
         let audit = CallAudit::new(log.clone(), origin);
         audit.begin(&request, false);
         audit
@@ -256,7 +302,7 @@ mod tests {
 
     fn purge(log: &Arc<AuditLog>, batches: &[u64], done: bool) -> CallAudit {
         let selection = Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() });
-        let audit = call(log, v1::RecallMatchingRequest { selection });
+        let audit = call(log, Class::Change, v1::RecallMatchingRequest { selection });
         audit.succeed(&v1::MutationProgress::default().into_messages());
         for &count in batches {
             if count > 0 {
@@ -284,7 +330,7 @@ mod tests {
     #[tokio::test]
     async fn a_claimed_address_never_hides_that_of_the_connection() {
         let (log, written) = AuditLog::in_memory();
-        let stream = call(&log, v1::PublishRequest::default());
+        let stream = call(&log, Class::Traffic, v1::PublishRequest::default());
         for (addresses, from) in [
             (["192.0.2.1:9", "192.0.2.1:9"], "192.0.2.1:9 via 10.0.0.7:1"),
             (["192.0.2.1:9", "192.0.2.2:9"], "several clients via 10.0.0.7:1"),
@@ -307,11 +353,41 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_streamed_read_is_recorded_with_its_count_however_it_ends() {
+        let (log, written) = AuditLog::in_memory();
+        let found = |done| Ok(v1::SearchProgress { messages: vec![Default::default(); 2], done, ..Default::default() });
+        let failure = Err(ErrorReason::Unavailable.status("no leader"));
+        for last in [found(true), found(false), failure] {
+            let audit = call(&log, Class::Content, v1::SearchMessagesRequest::default());
+            let responses = MessageStream::new(futures::stream::iter([found(false), last]));
+            let responses = audit.follow(responses, |it| (it.messages.len(), it.done));
+            audit.succeed(&responses);
+            responses.count().await;
+        }
+        let expected = json!([["call", "Ok", 4], ["call", "Cancelled", 4], ["call", "Unavailable", 2]]);
+        assert_eq!(outline(written()), expected);
+    }
+
+    #[tokio::test]
+    async fn failed_and_empty_reads_do_not_displace_one_that_returns_messages() {
+        let (log, written) = AuditLog::in_memory();
+        let export = || call(&log, Class::Content, v1::ExportMessagesRequest::default());
+        for _ in 0..1010 {
+            export().succeed(&v1::ExportMessagesResponse::default());
+            export().fail(&ErrorReason::PermissionDenied.status("no"));
+            drop(export());
+        }
+        assert_eq!(written().len(), 100 + 100);
+        export().succeed(&v1::ExportMessagesResponse { messages: vec![Default::default()], ..Default::default() });
+        assert_eq!(outline(written()), json!([["call", "Ok", 1]]));
+    }
+
+    #[tokio::test]
     async fn traffic_is_recorded_only_if_it_is_denied() {
         let (log, written) = AuditLog::in_memory();
-        call(&log, v1::PublishRequest::default()).succeed(&v1::PublishResponse::default());
+        call(&log, Class::Traffic, v1::PublishRequest::default()).succeed(&v1::PublishResponse::default());
         for reason in [ErrorReason::Unavailable, ErrorReason::PermissionDenied] {
-            call(&log, v1::PublishRequest::default()).fail(&reason.status("no"));
+            call(&log, Class::Traffic, v1::PublishRequest::default()).fail(&reason.status("no"));
         }
         assert_eq!(outline(written()), json!([["denied", "PermissionDenied", null]]));
     }
@@ -343,8 +419,8 @@ mod tests {
         ];
         let recalled = v1::MutationResponse { mutated, ..Default::default() };
         for _ in 0..1010 {
-            call(&log, recall.clone()).succeed(&recalled);
-            call(&log, recall.clone()).fail(&ErrorReason::PermissionDenied.status("no"));
+            call(&log, Class::Targeted, recall.clone()).succeed(&recalled);
+            call(&log, Class::Targeted, recall.clone()).fail(&ErrorReason::PermissionDenied.status("no"));
             purge(&log, &[0], true);
         }
         assert_eq!(written().len(), 1000 + 100 + 100);
@@ -354,7 +430,7 @@ mod tests {
         tokio::time::sleep(Duration::from_secs(61)).await;
         let summaries: Value = written().iter().map(|it| json!([it["summarized"], it["queue"], it["count"]])).collect();
         assert_eq!(summaries, json!([[10, "q", 20], [910, "q", 0], [910, null, null]]));
-        call(&log, recall).succeed(&recalled);
+        call(&log, Class::Targeted, recall).succeed(&recalled);
         assert_eq!(written().len(), 1);
     }
 }

@@ -18,6 +18,9 @@ const TEXT_BYTES_MAX: usize = 1024;
 const COLLECTION_BYTES_MAX: usize = 2048;
 /// A string whose field name contains one of these words is never logged.
 const SECRET_WORDS: [&str; 4] = ["password", "secret", "token", "digest"];
+/// Fields that are never logged either. A worker's error often quotes the body, and a token settles a lease.
+const PRIVATE_FIELDS: [&str; 3] =
+    ["dwell.v1.NackRequest.error", "dwell.v1.NackRequest.stack_trace", "dwell.v1.Lease.token"];
 const REDACTED: &str = "(redacted)";
 
 static SCHEMA: LazyLock<DescriptorPool> =
@@ -47,6 +50,7 @@ fn object(message: &DynamicMessage) -> Value {
 fn value(field: &FieldDescriptor, content: &Field) -> Value {
     match content {
         Field::Bytes(_) => json!(REDACTED),
+        _ if PRIVATE_FIELDS.contains(&field.full_name()) => json!(REDACTED),
         Field::Map(_) if field.parent_message().full_name() == "dwell.v1.Message" => json!(REDACTED),
         Field::String(_) if SECRET_WORDS.iter().any(|word| field.name().contains(word)) => json!(REDACTED),
         Field::String(it) if field.name() == "url" && has_credentials(it) => json!(REDACTED),
@@ -124,6 +128,11 @@ mod tests {
         let headers = [("card".into(), "private".into())].into();
         let message = v1::Message { body: "private".into(), headers, message_id: "m".into(), ..Default::default() };
         assert_eq!(of(&message), json!({ "body": REDACTED, "headers": REDACTED, "message_id": "m" }));
+        let leases = vec![v1::Lease { sequence: 1, token: 2 }];
+        let [error, stack_trace] = ["private"; 2].map(String::from);
+        let nack = v1::NackRequest { leases, error, stack_trace, ..Default::default() };
+        let leases = json!([{ "sequence": 1, "token": REDACTED }]);
+        assert_eq!(of(&nack), json!({ "leases": leases, "error": REDACTED, "stack_trace": REDACTED }));
     }
 
     #[test]

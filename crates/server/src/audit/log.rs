@@ -9,16 +9,18 @@ use prometheus::IntCounterVec;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::summary::Summary;
+
 /// The interval at which summaries are written and the rate limits are reset.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The number of pending summaries at which they are written early, to bound memory.
-const SUMMARIES_MAX: usize = 4096;
+const SUMMARIES_MAX: usize = 1024;
 
-/// A rate limit. Each user has one of each kind, so that a flood of one kind does not displace another.
+/// A rate limit. Each user has one of each kind for each method, so that a flood displaces only records of its own
+/// kind and method.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Limit {
-    /// The changes made with one method.
-    Changes(&'static str),
+    Changes,
     Targeted,
     Replacements,
     Reads,
@@ -31,7 +33,7 @@ impl Limit {
     /// Returns the number of records per interval.
     fn records_max(self) -> u64 {
         match self {
-            Limit::Changes(_) => 10_000,
+            Limit::Changes => 10_000,
             Limit::Targeted | Limit::Reads | Limit::Logins => 1000,
             Limit::Replacements | Limit::Denials | Limit::NoEffect => 100,
         }
@@ -58,14 +60,8 @@ pub struct AuditLog {
 
 #[derive(Default)]
 struct Interval {
-    used: BTreeMap<(String, Limit), u64>,
+    used: BTreeMap<(String, &'static str, Limit), u64>,
     summaries: BTreeMap<Subject, Summary>,
-}
-
-#[derive(Default, Serialize)]
-struct Summary {
-    summarized: u64,
-    count: Option<u64>,
 }
 
 impl AuditLog {
@@ -81,21 +77,17 @@ impl AuditLog {
         log
     }
 
-    /// Writes a record with the fields of `subject` and `details`. Beyond `limit`, the record and its `count` are added
-    /// to a summary instead.
+    /// Writes a record with the fields of `subject` and `details`. Beyond `limit`, the record is added to a
+    /// summary instead.
     pub(super) fn record(&self, limit: Limit, subject: Subject, details: Value) {
         let mut interval = self.interval.lock();
-        if interval.admit(&subject.user, limit) {
+        if interval.admit(&subject, limit) {
             drop(interval);
             self.records.with_label_values(&["full"]).inc();
             return self.write(&subject, details);
         }
         self.records.with_label_values(&["summarized"]).inc();
-        let summary = interval.summaries.entry(subject).or_default();
-        summary.summarized += 1;
-        if let Some(count) = details["count"].as_u64() {
-            *summary.count.get_or_insert(0) += count;
-        }
+        interval.summaries.entry(subject).or_default().add(&details);
         if interval.summaries.len() >= SUMMARIES_MAX {
             drop(interval);
             self.flush();
@@ -127,8 +119,9 @@ impl AuditLog {
 }
 
 impl Interval {
-    fn admit(&mut self, user: &str, limit: Limit) -> bool {
-        let used = self.used.entry((user.to_owned(), limit)).or_default();
+    fn admit(&mut self, subject: &Subject, limit: Limit) -> bool {
+        let key = (subject.user.clone(), subject.method.unwrap_or(subject.event), limit);
+        let used = self.used.entry(key).or_default();
         *used += 1;
         *used <= limit.records_max()
     }

@@ -28,7 +28,7 @@ pub enum SessionEvent<'a> {
     Logout,
     /// A request that lacked the session's CSRF token.
     CsrfRefused,
-    /// A single sign-on that failed.
+    /// A single sign-on that failed. It has a user only if the identity provider has authenticated an account.
     Refused {
         reason: &'a str,
     },
@@ -71,26 +71,22 @@ impl LoginAudit {
 
     /// Records a session event. `user` is empty if it is unknown.
     pub fn session(&self, event: SessionEvent<'_>, user: &str, from: Option<SocketAddr>) {
-        let (event, limit, user, mut details) = match event {
-            SessionEvent::Login { credentials } => {
-                ("login", Limit::Logins, user, json!({ "credentials": credentials }))
-            }
-            SessionEvent::Logout => ("logout", Limit::Logins, user, json!({})),
+        let (event, limit, mut details) = match event {
+            SessionEvent::Login { credentials } => ("login", Limit::Logins, json!({ "credentials": credentials })),
+            SessionEvent::Logout => ("logout", Limit::Logins, json!({})),
             SessionEvent::CsrfRefused => {
-                ("denied", Limit::Denials, user, json!({ "error": "the CSRF token is missing or wrong" }))
+                ("denied", Limit::Denials, json!({ "error": "the CSRF token is missing or wrong" }))
             }
             SessionEvent::Provisioned { command, groups } => {
-                ("user_provisioned", Limit::Targeted, user, provisioning(command, groups))
+                ("user_provisioned", Limit::Targeted, provisioning(command, groups))
             }
-            // Strangers can cause these under any name, so all names share one limit.
             SessionEvent::Refused { reason } => {
-                let details = json!({ "user": fields::text(user), "error": fields::text(reason) });
-                ("login_refused", Limit::Denials, "", details)
+                ("login_refused", Limit::Denials, json!({ "error": fields::text(reason) }))
             }
         };
         details["from"] = json!(from);
         details["session"] = json!(true);
-        self.log.record(limit, Subject { event, user: user.to_owned(), ..Subject::default() }, details);
+        self.log.record(limit, Subject { event, user: fields::text(user), ..Subject::default() }, details);
     }
 }
 
@@ -113,6 +109,18 @@ fn provisioning(command: &SyncExternalUser, groups: &[&str]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn invented_sign_ons_do_not_displace_the_refusal_of_an_account() {
+        let (log, written) = AuditLog::in_memory();
+        let logins = LoginAudit::new(log.clone());
+        for user in std::iter::repeat_n("", 110).chain(["ada"]) {
+            logins.session(SessionEvent::Refused { reason: "no" }, user, "10.0.0.7:1".parse().ok());
+        }
+        assert_eq!(written().last().unwrap()["user"], "ada");
+        log.flush();
+        assert_eq!(written()[0]["addresses"], json!(["10.0.0.7"]));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_program_is_recorded_once_per_address_and_hour() {

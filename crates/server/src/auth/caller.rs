@@ -11,7 +11,7 @@ use super::Access;
 use super::directory::User;
 use super::permissions::Permissions;
 use super::requirements::{PermissionRule, Requirement};
-use crate::audit::{CallAudit, Origin};
+use crate::audit::{CallAudit, Class, Origin};
 
 /// The authenticated user who made a request.
 #[derive(Clone)]
@@ -19,6 +19,7 @@ pub struct Caller {
     user: Arc<str>,
     /// The client's address, for the audit log.
     address: Arc<str>,
+    is_in_session: bool,
     access: Access,
     audit: CallAudit,
 }
@@ -37,7 +38,8 @@ impl Caller {
             return Err(ErrorReason::Unauthenticated.status("the request is not authenticated"));
         }
         let [user, address] = [user, address].map(|text| text.unwrap_or_default().into());
-        Ok(Caller { user, address, access: access.clone(), audit: CallAudit::default() })
+        let is_in_session = headers.contains_key(metadata::CALLER_IN_SESSION);
+        Ok(Caller { user, address, is_in_session, access: access.clone(), audit: CallAudit::default() })
     }
 
     /// Returns the namespace whose permissions apply.
@@ -60,10 +62,17 @@ impl Caller {
     }
 
     /// Starts the audit record of a call to `method`. The record names `namespace`, or else the caller's own.
-    pub fn audited(self, method: &'static str, namespace: Option<String>) -> Caller {
+    pub fn audited(self, method: &'static str, class: Class, namespace: Option<String>) -> Caller {
         let Some(guard) = &self.access.guard else { return self };
         let namespace = namespace.map_or_else(|| self.access.namespace.clone(), Arc::from);
-        let origin = Origin { user: self.user.clone(), from: self.address.clone(), namespace, method };
+        let origin = Origin {
+            user: self.user.clone(),
+            from: self.address.clone(),
+            is_in_session: self.is_in_session,
+            namespace,
+            method,
+            class,
+        };
         Caller { audit: CallAudit::new(guard.audit.clone(), origin), ..self }
     }
 

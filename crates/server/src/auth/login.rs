@@ -69,6 +69,9 @@ impl Login {
         let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
         let identified = guard.authenticate(request.headers(), &remote).await?;
         set_caller_header(request, &identified.user.record.name)?;
+        if remote.session_id.is_some() {
+            request.headers_mut().insert(metadata::CALLER_IN_SESSION, HeaderValue::from_static("true"));
+        }
         Ok(Some(Login { guard, identified, session_id: remote.session_id, counted: Once::new() }))
     }
 

@@ -9,6 +9,7 @@ use prost::Name;
 use tonic::Status;
 
 use crate::admission::per_user_limits::PerUserLimits;
+use crate::audit::Class;
 use crate::auth::Access;
 use crate::auth::requirements::PermissionRule;
 use crate::broker::context::CallContext;
@@ -102,7 +103,7 @@ impl LocalBroker {
     ) -> BoxFuture<'static, Result<HandlerOutput<O::Response>, Status>> {
         // The system Raft group executes cluster-wide operations, whichever namespace they name.
         let namespace = if O::PROFILE.scope == Scope::Namespace { None } else { call.named_namespace() };
-        let call = CallContext { caller: call.caller.audited(O::PATH, namespace), ..call };
+        let call = CallContext { caller: call.caller.audited(O::PATH, O::AUDIT_CLASS, namespace), ..call };
         Box::pin(async move {
             let execution = async {
                 // Multiplexed stream handlers authorize each request themselves, so that one denied request does not
@@ -113,7 +114,7 @@ impl LocalBroker {
                 let result = self.handle::<O>(&call, authorized(call.clone(), requests)).await;
                 match &result {
                     Ok(HandlerOutput::Plain(response)) => call.caller.audit().succeed(response),
-                    Ok(HandlerOutput::Metered(_)) => {}
+                    Ok(HandlerOutput::Metered(_)) => call.caller.audit().finish(),
                     Err(status) => call.caller.audit().fail(status),
                 }
                 result
@@ -149,6 +150,7 @@ pub type Handling<'a, R> = BoxFuture<'a, Result<HandlerOutput<R>, RequestError>>
 /// An operation together with the method that handles it.
 pub trait Handler: Operation<Message: PermissionRule> {
     const PROFILE: Profile;
+    const AUDIT_CLASS: Class;
 
     /// Calls the operation's handler without checking permissions. Protocol front ends must use
     /// [`LocalBroker::execute`] instead.

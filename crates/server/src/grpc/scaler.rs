@@ -31,6 +31,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::admission::per_user_limits::{PREFIX_BYTES, PerUserLimits};
 use crate::admission::principal::{fairness_key, on_behalf_of};
+use crate::audit::Class;
 use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::{Invalid, RequestError};
@@ -151,7 +152,8 @@ impl Scaler {
         let namespace = validate::scaled_namespace(object, of_call.as_deref());
         let namespace = namespace.map_err(|error| self.count_failure(error.into()))?;
         let namespace = namespace.unwrap_or(DEFAULT_NAMESPACE);
-        let caller = call.caller.clone().within(namespace).audited("/externalscaler.ExternalScaler", None);
+        let caller =
+            call.caller.clone().within(namespace).audited("/externalscaler.ExternalScaler", Class::Status, None);
         caller.authorize(object).inspect_err(|status| caller.audit().fail(status))?;
         Ok(namespace.to_owned())
     }

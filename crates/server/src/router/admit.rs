@@ -94,7 +94,7 @@ impl Router {
             call.head.extensions_mut().insert(client);
         }
         // Remove these headers from client calls, because only cluster nodes may set them.
-        for key in [metadata::CALLER, metadata::CALLER_ADDRESS, metadata::GROUP] {
+        for key in [metadata::CALLER, metadata::CALLER_ADDRESS, metadata::CALLER_IN_SESSION, metadata::GROUP] {
             call.head.headers_mut().remove(key);
         }
         if call.returns_leases() {

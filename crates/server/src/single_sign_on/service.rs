@@ -1,6 +1,5 @@
 //! Turns a login at the identity provider into a user of this cluster.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +9,7 @@ use dwell_machine::{Command, SyncExternalUser, UserRecord};
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::v1::ErrorReason;
-use dwell_transport::{ConnectionLimiter, Remote};
+use dwell_transport::Remote;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Registry};
@@ -18,13 +17,13 @@ use tonic::{Code, Status};
 
 use super::mapping::{GroupMapping, user_name};
 use super::provider::{ExternalAccount, IdentityProvider, SignOnError};
+use super::throttle::SignOnThrottle;
+use crate::admission::principal::address_of;
 use crate::auth::{Access, SessionEvent};
 use crate::broker::resources::Resources;
 use crate::config::{Config, OIDC_CALLBACK_PATH};
 use crate::status::{overloaded, unavailable};
 
-/// The maximum number of logins that a node verifies at once. One address gets at most half.
-const PENDING_MAX: usize = 64;
 /// The minimum time between warnings about the provider, which anyone can trigger.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,7 +34,7 @@ pub struct SignOnService {
     console_url: String,
     access: Access,
     catalog_sync: CatalogSync,
-    pending: ConnectionLimiter,
+    throttle: SignOnThrottle,
     logins: IntCounterVec,
     warned_at: Mutex<Option<Instant>>,
 }
@@ -59,18 +58,21 @@ impl SignOnService {
             console_url: redirect_url.trim_end_matches(OIDC_CALLBACK_PATH).to_owned(),
             access: system.access.clone(),
             catalog_sync: system.catalog_sync.clone(),
-            pending: ConnectionLimiter::new(PENDING_MAX),
+            throttle: SignOnThrottle::new(),
             logins,
             warned_at: Mutex::default(),
         }))
     }
 
     async fn log_in(&self, client: &Remote, secret: &str, query: &str) -> Result<String, Status> {
-        let address = client.address.map_or(Ipv4Addr::LOCALHOST.into(), |address| address.ip());
-        let busy = || overloaded("too many logins are in progress; log in again".to_owned());
-        let _slot = self.pending.try_acquire(address).ok_or_else(busy)?;
+        let address = address_of(Some(client));
+        if !self.throttle.admit(address) {
+            let reason = "too many logins have failed or are in progress; wait a few seconds and log in again";
+            self.access.audit_session(SessionEvent::Refused { reason }, "", client);
+            return Err(overloaded(reason.to_owned()));
+        }
         match self.provider.verify(secret, query).await {
-            Ok(account) => self.provision(client, &account).await,
+            Ok(account) => self.provision(client, &account).await.inspect(|_| self.throttle.refund(address)),
             Err(SignOnError::Refused(reason)) => Err(self.refuse(client, "", &reason)),
             Err(error @ SignOnError::Unavailable(_)) => Err(self.report(&error)),
         }

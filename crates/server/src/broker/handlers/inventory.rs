@@ -220,7 +220,8 @@ impl InventoryHandler {
         request: v1::ListErrorGroupsRequest,
     ) -> Result<MessageStream<v1::ListErrorGroupsResponse>, RequestError> {
         self.in_flight.check_response_memory(call.principal.clone())?;
-        error_groups::start(&self.executor, self.in_flight.searches().clone(), call, request).await
+        let responses = error_groups::start(&self.executor, self.in_flight.searches().clone(), call, request).await?;
+        Ok(call.caller.audit().follow(responses, |it| (it.groups.len(), it.done)))
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
@@ -269,7 +270,8 @@ impl InventoryHandler {
         let (queue, filter, purpose) = validate::search(request, self.clock.now_ms())?;
         let group = self.executor.group();
         let searcher = Searcher::start(group, self.in_flight.searches(), call, queue, filter, purpose).await?;
-        Ok(search::stream(group, self.namespace.clone(), searcher))
+        let responses = search::stream(group, self.namespace.clone(), searcher);
+        Ok(call.caller.audit().follow(responses, |it| (it.messages.len(), it.done)))
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]

@@ -140,7 +140,7 @@ impl NamespacesHandler {
         let messages = group_id.and_then(|id| self.cluster_view.leads().get(&id).map(|(_, lead)| lead.messages));
         let deleted = self.deleter.delete(&request.name).await?;
         if deleted && let Some(messages) = messages {
-            call.caller.audit().removed(messages);
+            call.caller.audit().counted(messages);
         }
         Ok(v1::DeleteNamespaceResponse { deleted })
     }

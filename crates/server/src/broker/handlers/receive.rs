@@ -77,6 +77,7 @@ impl ReceiveHandler {
                 return Ok(HandlerOutput::Plain(v1::ReceiveResponse::default()));
             }
         }
+        call.caller.audit().counted(leased.len() as u64);
         let bytes = leased.iter().map(|delivery| limit.size_of(delivery)).sum();
         let leases = leased.iter().map(|it| Lease { sequence: it.sequence, token: it.token }).collect();
         let requeue = Nack { queue: command.queue.clone(), leases, skip_attempt_count: true, ..Nack::default() };
