@@ -35,3 +35,25 @@ def test_forbidden_queues_are_skipped_and_only_visible_ones_are_reported(tmp_pat
         recalled = user.post("/bulk/recall", {"filter": {"id": "a"}})
         assert (recalled["mutated"], recalled["queues_denied"]) == (1, 1)
         assert api.post("/search", {})["matched"] == 2
+
+
+def test_a_filter_that_tests_content_needs_browse(tmp_path):
+    with Node(tmp_path, users=True) as node:
+        api = node.wait_until_ready().api
+        for name in ["open", "closed"]:
+            api.put(f"/queues/{name}", {})
+            sequence = api.publish(name, id="ada@example.com", headers={"customer": "42"})
+        blind = node.client(node.add_user(recall=".*"))
+        user = node.client(node.add_user(recall=".*", browse="open"))
+        probes = [{"id_prefix": "a"}, {"headers": {"customer": "42"}}, {"absent_headers": ["x"]}]
+        for verb, more in [("recall", {}), ("retry", {}), ("reschedule", {"delay": "1h"})]:
+            for probe in [*probes, {"error_group": "0123456789abcdef"}]:
+                body = {"filter": probe, "dry_run": True, **more}
+                user.fails(403, "permission_denied", "POST", f"/queues/closed/bulk/{verb}", body)
+                handles = [{"queue": "closed", "sequence": sequence}]
+                user.fails(403, "permission_denied", "POST", f"/bulk/{verb}", {**body, "handles": handles})
+                blind.fails(403, "permission_denied", "POST", f"/bulk/{verb}", body)
+        for probe in probes:
+            counted = user.post("/bulk/recall", {"filter": probe, "dry_run": True})
+            assert (counted["matched"], counted["queues_denied"]) == (1, 1)
+        assert blind.post("/bulk/recall", {"filter": {"id": "ada@example.com"}})["mutated"] == 2

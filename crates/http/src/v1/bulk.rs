@@ -334,7 +334,8 @@ struct Progress {
     superseded: u64,
     /// The `handles` whose messages have left their queue or do not match the filter, or are not failed jobs in a retry.
     not_found: u64,
-    /// The non-empty queues that were skipped because the user may not recall from them.
+    /// The non-empty queues that were skipped because the user may not recall from them, or not browse them if
+    /// the filter requires that.
     queues_denied: u64,
     /// True if matches may have been missed, because messages moved between queues or were replaced meanwhile.
     may_be_incomplete: bool,

@@ -8,7 +8,7 @@ use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1::binding::Destination;
 use dwell_proto::{externalscaler, v1};
 
-use self::Requirement::{Configure, DeclareReplyQueue, Enqueue, List, Read, Recall, User, Write};
+use self::Requirement::{Browse, Configure, DeclareReplyQueue, Enqueue, List, Read, Recall, User, Write};
 use crate::status::truncate;
 
 /// The longest idle TTL of a reply queue that is declared without configure permission.
@@ -198,8 +198,33 @@ pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
 /// Returns the permissions needed to modify the messages that match a filter. A dry run needs the same permissions,
 /// because it reveals as much information as a real run.
 pub fn selected(selection: Option<&v1::Selection>) -> Requirements<'_> {
-    let needs: Requirements<'_> = selection.into_iter().flat_map(named_queues).map(Recall).collect();
+    let queues = || selection.into_iter().flat_map(named_queues);
+    let browsed = queues().filter(|_| selection.is_some_and(probes_content));
+    let needs: Requirements<'_> = queues().map(Recall).chain(browsed.map(Browse)).collect();
     if needs.is_empty() { vec![Requirement::AnyChange] } else { needs }
+}
+
+/// Returns whether the number of matches reveals the IDs, headers or errors of messages, so that it requires browse.
+/// A whole ID does not count, because recalling by an ID that the caller knows is the purpose of the recall permission.
+pub fn probes_content(selection: &v1::Selection) -> bool {
+    // All fields are listed, so that a new condition has to be classified.
+    let Some(v1::Filter {
+        message_id_prefix,
+        headers,
+        absent_headers,
+        error_group,
+        message_id: _,
+        states: _,
+        retrying: _,
+        due_from_ms: _,
+        due_before_ms: _,
+        priority_min: _,
+        priority_max: _,
+    }) = &selection.filter
+    else {
+        return false;
+    };
+    !message_id_prefix.is_empty() || !headers.is_empty() || !absent_headers.is_empty() || error_group.is_some()
 }
 
 /// Returns the queues that a selection names. With `all_queues`, the handler checks each queue instead.

@@ -350,7 +350,8 @@ async fn only_a_user_who_may_see_a_queue_learns_its_counts() {
 async fn a_user_who_may_recall_in_a_queue_learns_the_names_of_its_delay_queues() {
     let fixture = Fixture::start("default").await;
     let owner = fixture.user("owner", [".*"; 3]).await;
-    let support = fixture.user_with("support", Permission { recall: Some("work".into()), ..permission([""; 3]) }).await;
+    let granted = Permission { recall: Some("work".into()), browse: "work".into(), ..permission([""; 3]) };
+    let support = fixture.user_with("support", granted).await;
     declare(&owner.channel, "work", &[]).await;
     let ttl = [("x-message-ttl", AMQPValue::LongInt(3_600_000))];
     super::declare_dead_lettering(&owner.channel, "hidden", "work", &ttl).await;

@@ -23,10 +23,11 @@ use tonic::Status;
 
 use crate::admission::principal::{fairness_key, on_behalf_of};
 use crate::admission::search_pacer::SearchPacer;
+use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::{Executor, accepted};
-use crate::broker::handlers::searcher::Searcher;
+use crate::broker::handlers::searcher::{Purpose, Searcher};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
 use crate::broker::validate::{self, Scope, Selected};
@@ -103,8 +104,8 @@ impl BulkMutator {
         selected: Selected,
         action: Action,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        let Selected { scope, filter, revoke, dry_run } = selected;
-        self.check_scope(call, &scope)?;
+        let Selected { scope, filter, revoke, dry_run, probes_content } = selected;
+        self.check_scope(call, &scope, probes_content)?;
         if let Scope::Handles { sequences, .. } = &scope {
             call.caller.audit().selected(sequences);
         }
@@ -114,6 +115,7 @@ impl BulkMutator {
             call: call.clone(),
             action,
             filter,
+            probes_content,
             revoke,
             dry_run: dry_run.then(DryRun::default),
             progress: v1::MutationProgress::default(),
@@ -137,10 +139,13 @@ impl BulkMutator {
         Ok(MessageStream::new(ReceiverStream::new(receiver)))
     }
 
-    fn check_scope(&self, call: &CallContext, scope: &Scope) -> Result<(), RequestError> {
+    fn check_scope(&self, call: &CallContext, scope: &Scope, probes_content: bool) -> Result<(), RequestError> {
         match scope {
             Scope::AllQueues if call.caller.recall_pattern().is_some_and(|it| it.is_empty()) => {
                 Err(call.caller.deny_with("the permission to recall from any queue").into())
+            }
+            Scope::AllQueues if probes_content && !call.caller.meets_for_some_name(&Requirement::Browse("")) => {
+                Err(call.caller.deny_with("the permission to browse any queue, which this filter needs").into())
             }
             Scope::Handles { namespace: Some(other), .. } if other != self.namespace.name() => {
                 let problem = format!("must belong to namespace `{}` (got `{other}`)", self.namespace.name());
@@ -206,6 +211,7 @@ struct Run {
     call: CallContext,
     action: Action,
     filter: Filter,
+    probes_content: bool,
     revoke: bool,
     /// `None` unless this is a dry run.
     dry_run: Option<DryRun>,
@@ -288,12 +294,13 @@ impl Run {
         self.on_matches(searcher.await?).await
     }
 
-    fn purpose(&self) -> SearchPurpose {
-        match self.action {
+    fn purpose(&self) -> Purpose {
+        let kind = match self.action {
             Action::Mutate(Mutation::Recall(_)) if self.dry_run.is_none() => SearchPurpose::Remove,
             Action::Mutate(Mutation::Retry(_)) => SearchPurpose::Retry,
             _ => SearchPurpose::Mutate,
-        }
+        };
+        Purpose { kind, probes_content: self.probes_content }
     }
 
     /// Processes the matches of a search, and completes the operation.

@@ -23,7 +23,7 @@ use crate::broker::error::RequestError;
 use crate::broker::executor::{Executor, ReadPermit};
 use crate::broker::handlers::bulk::BulkMutator;
 use crate::broker::handlers::mutate::Mutator;
-use crate::broker::handlers::searcher::Searcher;
+use crate::broker::handlers::searcher::{Purpose, Searcher};
 use crate::broker::resources::Resources;
 use crate::broker::validate::{self, Wanted};
 use crate::namespaces::namespace::Namespace;
@@ -267,7 +267,8 @@ impl InventoryHandler {
         request: v1::SearchMessagesRequest,
     ) -> Result<MessageStream<v1::SearchProgress>, RequestError> {
         self.in_flight.check_response_memory(call.principal.clone())?;
-        let (queue, filter, purpose) = validate::search(request, self.clock.now_ms())?;
+        let (queue, filter, kind) = validate::search(request, self.clock.now_ms())?;
+        let purpose = Purpose { kind, probes_content: true };
         let group = self.executor.group();
         let searcher = Searcher::start(group, self.in_flight.searches(), call, queue, filter, purpose).await?;
         let responses = search::stream(group, self.namespace.clone(), searcher);

@@ -20,6 +20,22 @@ const BATCH_PERIOD: Duration = Duration::from_millis(100);
 const BATCH_MATCHES: usize = 1000;
 const DENIED_NAMES_MAX: usize = 20;
 
+/// The use of a search, which determines the permissions that it needs.
+#[derive(Clone, Copy)]
+pub struct Purpose {
+    pub kind: SearchPurpose,
+    /// Whether a search for messages to change also needs the permission to browse them.
+    pub probes_content: bool,
+}
+
+impl Purpose {
+    fn requirements(self, queue: &str) -> impl Iterator<Item = Requirement<'_>> {
+        let is_listing = matches!(self.kind, SearchPurpose::List(_));
+        let recall = (!is_listing).then_some(Requirement::Recall(queue));
+        recall.into_iter().chain((is_listing || self.probes_content).then_some(Requirement::Browse(queue)))
+    }
+}
+
 /// The non-empty queues that the user may see, but not search.
 #[derive(Default)]
 pub struct Denied {
@@ -33,11 +49,11 @@ impl Denied {
     fn check(
         &mut self,
         meets: &dyn Fn(&Requirement<'_>) -> bool,
-        purpose: SearchPurpose,
+        purpose: Purpose,
         name: &str,
         has_messages: bool,
     ) -> bool {
-        let is_allowed = meets(&requirement(purpose, name));
+        let is_allowed = purpose.requirements(name).all(|need| meets(&need));
         if !is_allowed && has_messages && meets(&Requirement::List(name)) {
             self.count += 1;
             self.names.extend((self.names.len() < DENIED_NAMES_MAX).then(|| name.to_owned()));
@@ -53,7 +69,7 @@ pub struct Searcher {
     group: Group,
     pacer: SearchPacer,
     caller: Caller,
-    purpose: SearchPurpose,
+    purpose: Purpose,
     _slot: Share<Principal>,
 }
 
@@ -65,7 +81,7 @@ impl Searcher {
         call: &CallContext,
         queue: Option<String>,
         filter: Filter,
-        purpose: SearchPurpose,
+        purpose: Purpose,
     ) -> Result<Searcher, RequestError> {
         let slot = pacer.admit(call.principal.clone())?;
         Searcher::start_in(slot, group, pacer, call, queue, filter, purpose).await
@@ -79,18 +95,18 @@ impl Searcher {
         call: &CallContext,
         queue: Option<String>,
         filter: Filter,
-        purpose: SearchPurpose,
+        purpose: Purpose,
     ) -> Result<Searcher, RequestError> {
         // The steps see this state or a later one, so they need not wait for a quorum while other searches wait for them.
         let consistency =
-            if matches!(purpose, SearchPurpose::List(_)) { call.consistency() } else { Consistency::Linearizable };
+            if matches!(purpose.kind, SearchPurpose::List(_)) { call.consistency() } else { Consistency::Linearizable };
         group.read(consistency, |_| ()).await?;
         let (turn, caller) = (pacer.turn().await, call.caller.clone());
         let started = group.read(Consistency::Stale, move |machine| {
             let mut denied = Denied::default();
             let search = caller.with_permissions(|meets| {
                 let allows = |name: &str, has_messages: bool| denied.check(meets, purpose, name, has_messages);
-                turn.run(|| Search::start(machine, queue.as_deref(), filter, purpose, allows))
+                turn.run(|| Search::start(machine, queue.as_deref(), filter, purpose.kind, allows))
             });
             search.map(|search| (search, denied))
         });
@@ -116,18 +132,14 @@ impl Searcher {
             matches.extend(found);
         }
         self.pacer.count_examined(self.search.examined().saturating_sub(examined));
-        let mut needs = matches.iter().map(|it| requirement(self.purpose, &it.queue));
-        if let Some(lacking) = self.caller.with_permissions(|meets| needs.find(|need| !meets(need))) {
+        let purpose = self.purpose;
+        let lacking = self.caller.with_permissions(|meets| {
+            matches.iter().flat_map(|it| purpose.requirements(&it.queue)).find(|need| !meets(need))
+        });
+        if let Some(lacking) = lacking {
             return Err(self.caller.deny(&lacking).into());
         }
         Ok((self, matches))
-    }
-}
-
-fn requirement(purpose: SearchPurpose, queue: &str) -> Requirement<'_> {
-    match purpose {
-        SearchPurpose::List(_) => Requirement::Browse(queue),
-        SearchPurpose::Mutate | SearchPurpose::Retry | SearchPurpose::Remove => Requirement::Recall(queue),
     }
 }
 
@@ -135,7 +147,7 @@ async fn step(
     group: &Group,
     pacer: &SearchPacer,
     caller: &Caller,
-    purpose: SearchPurpose,
+    purpose: Purpose,
     denied: &mut Denied,
     mut search: Search,
 ) -> Result<(Search, Vec<SearchMatch>), RequestError> {

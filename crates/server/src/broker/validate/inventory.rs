@@ -14,6 +14,7 @@ use super::{
     Checked, count, header_names, headers, invalid, name, optional_name, optional_time, page_size, priority, time,
     under, within,
 };
+use crate::auth::requirements::probes_content;
 
 /// A set of messages in one queue, identified by sequence numbers or by a message ID.
 #[derive(Debug, PartialEq)]
@@ -50,6 +51,8 @@ pub struct Selected {
     pub revoke: bool,
     /// Whether this is a dry run, which only counts the messages.
     pub dry_run: bool,
+    /// Whether the filter requires the permission to browse.
+    pub probes_content: bool,
 }
 
 /// The lookup key of a `GetMessage` request.
@@ -99,6 +102,7 @@ pub fn selection(selection: Option<v1::Selection>, now_ms: u64) -> Checked<Selec
 
 fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
     let scope = scope(&selection)?;
+    let probes_content = probes_content(&selection);
     let mut filter = under("filter", filter(selection.filter.unwrap_or_default(), now_ms))?;
     let is_listed = !selection.handles.is_empty();
     if is_listed && !filter.names_a_state() {
@@ -115,7 +119,7 @@ fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
             "must have a condition that excludes some messages (empty `headers` do not count); set `all` to select \
              every message in the queue",
         ),
-        _ => Ok(Selected { scope, filter, revoke: selection.revoke, dry_run: selection.dry_run }),
+        _ => Ok(Selected { scope, filter, revoke: selection.revoke, dry_run: selection.dry_run, probes_content }),
     }
 }
 

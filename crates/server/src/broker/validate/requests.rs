@@ -126,7 +126,7 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleMatchingRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
-    let Selected { scope, filter, revoke, dry_run } = selection(request.selection, NOW_MS)?;
+    let Selected { scope, filter, revoke, dry_run, .. } = selection(request.selection, NOW_MS)?;
     let super::Scope::Queue(queue) = scope else { return Ok(None) };
     let command = dwell_machine::MutateMatching {
         queue,
