@@ -15,12 +15,16 @@ type Selection struct {
 	DryRun bool
 	// Revoke includes leased messages and cancels their handlers. A retry and a move do not support it.
 	Revoke bool
+	// ForgetHistory also deletes the history of the matching jobs. Only a recall supports it.
+	ForgetHistory bool
 	// OnProgress, if not nil, is called after each batch.
 	OnProgress func(Progress)
 }
 
 func (s Selection) inQueue(name string) *pb.Selection {
-	return &pb.Selection{Queue: name, Filter: s.Filter.proto(), All: s.All, Revoke: s.Revoke, DryRun: s.DryRun}
+	return &pb.Selection{
+		Queue: name, Filter: s.Filter.proto(), All: s.All, Revoke: s.Revoke, DryRun: s.DryRun, ForgetHistory: s.ForgetHistory,
+	}
 }
 
 func (s Selection) inAllQueues() *pb.Selection {

@@ -34,10 +34,14 @@ func (h Handle) target(q *Queue) (*pb.Target, error) {
 }
 
 // MutationOption is an option for [Queue.Recall], [Queue.Reschedule] and [Queue.Expire].
-type MutationOption struct{ revoke bool }
+type MutationOption struct{ revoke, forgetHistory bool }
 
 // Revoke includes leased messages. Their handlers are cancelled, and their outcome is [OutcomeRevoked].
 func Revoke() MutationOption { return MutationOption{revoke: true} }
+
+// ForgetHistory makes [Queue.Recall] also delete the history of the jobs, with their IDs and errors, in every queue that
+// they have passed through. This includes jobs that have already finished.
+func ForgetHistory() MutationOption { return MutationOption{forgetHistory: true} }
 
 // Outcome is the result of recalling, rescheduling, expiring or retrying a message. Only [OutcomeDone] is a success.
 type Outcome string
@@ -134,6 +138,7 @@ func (q *Queue) mutate(target Target, opts []MutationOption, call mutationCall) 
 	}
 	for _, option := range opts {
 		t.Revoke = t.Revoke || option.revoke
+		t.ForgetHistory = t.ForgetHistory || option.forgetHistory
 	}
 	var result Mutation
 	for {

@@ -81,7 +81,7 @@ pub enum Command {
     /// A message that a delayed exchange holds is recalled in its destination queue only if it has no other destination,
     /// and you may also recall in the holding queue, EXCHANGE@delayed. Otherwise, name the holding queue.
     #[command(visible_alias = "cancel", after_help = mutate::RECALL_EXIT_STATUS)]
-    Recall(mutate::SelectorArguments),
+    Recall(mutate::RecallArguments),
     /// Change the due time of messages
     ///
     /// Prints the new due time in cluster time. It is marked as an estimate if it cannot be read from a message, as

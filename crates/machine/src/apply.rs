@@ -33,7 +33,7 @@ use admin::{cluster_time, console_session, ids, tzdb_update, user};
 use consume::{receive, session, settle};
 use error::{ApplyError, ApplyResult};
 use message::{follow_up, retention};
-use mutation::{bulk, targeted};
+use mutation::{bulk, forget, targeted};
 use schedule::firing;
 use step::{Step, System};
 use topology::{declare_queue, delete_queue, exchange, policy};
@@ -109,6 +109,7 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::MutateById(command) => targeted::by_id(step, command),
         Command::MutateMatching(command) => bulk::mutate(step, &command),
         Command::MoveMatching(command) => bulk::move_messages(step, &command),
+        Command::ForgetHistory(command) => forget::history(step, &command),
         Command::DeclareSchedule(command) => schedule::declare(step, *command),
         Command::DeleteSchedule(command) => schedule::delete(step, &command),
         Command::ControlSchedule(command) => schedule::control(step, &command),

@@ -143,6 +143,14 @@ pub enum Reply {
         /// The caller must then also apply the operation to the matches of a [search](crate::Search::limit_to).
         rescan: Option<ScanStart>,
     },
+    /// The reply to a command that deletes events from a queue's history.
+    HistoryForgotten {
+        /// The moves of the selected messages from and to queues that still exist. Each has the message's sequence
+        /// number, the other queue's name, and the sequence number in that queue.
+        links: Vec<(u64, String, u64)>,
+        /// The cursor for older events, or `None` if the whole history has been searched.
+        next: Option<u64>,
+    },
     /// The reply to a command that declares a schedule.
     ScheduleDeclared {
         /// `false` if the schedule already existed.

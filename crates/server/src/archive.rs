@@ -93,6 +93,11 @@ impl Archiver {
         .await;
     }
 
+    /// Returns the longest time for which the archive keeps deleted data, or `None` if there is no archive.
+    pub fn lifetime_max(&self) -> Option<Duration> {
+        self.0.as_deref().map(session::lifetime_max)
+    }
+
     /// Returns this node's status, or `None` if there is no archive.
     pub fn status(&self) -> Option<v1::ArchiveStatus> {
         self.0.as_ref().map(|context| context.progress.summary())

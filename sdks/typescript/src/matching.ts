@@ -58,6 +58,8 @@ export interface MatchingOptions extends Filter, CallOptions {
   dryRun?: boolean;
   /** Includes leased messages, and aborts their `signal`. */
   revoke?: boolean;
+  /** Also deletes the history of the matching jobs. Only a recall supports it. */
+  forgetHistory?: boolean;
   /** Called after each batch. */
   onProgress?(progress: Progress): void;
 }
@@ -93,14 +95,15 @@ export async function mutateMatching<Fields>(
   scope: Scope,
   method: Method<NoInfer<Fields> & proto.RecallMatchingRequest, proto.MutationProgress>,
   fields: Fields,
-  { all = false, dryRun = false, revoke = false, onProgress, signal, ...filter }: MatchingOptions,
+  options: MatchingOptions,
 ): Promise<Progress> {
+  const { all = false, dryRun = false, revoke = false, forgetHistory = false, onProgress, signal, ...filter } = options;
   if (!all && Object.values(filter).every((condition) => condition === undefined)) {
     const alternative = scope === ALL_QUEUES ? "" : ", or `all`";
     throw new InvalidArgument(`set a condition such as \`headers\`${alternative}`, { reason: "INVALID_FIELD" });
   }
   const queues = scope === ALL_QUEUES ? { allQueues: true } : { queue: scope };
-  const selection = { ...queues, filter: encodeFilter(filter), all, revoke, dryRun };
+  const selection = { ...queues, filter: encodeFilter(filter), all, revoke, dryRun, forgetHistory };
   const request = { ...fields, ...proto.RecallMatchingRequest.create({ selection }) };
   let progress = decodeProgress(proto.MutationProgress.create());
   const onResponse = (response: proto.MutationProgress) => {

@@ -212,12 +212,17 @@ export class Queue<T = unknown> {
   /**
    * Removes messages. Check `outcome`: only `"done"` means that no handler ever received them, and none will.
    * `"retry_cancelled"`, `"failed"` and `"revoked"` mean that a message was removed too late for that.
+   *
+   * With `forgetHistory`, the history of the jobs is deleted in every queue that they have passed through, even if they
+   * have already finished.
    */
-  async recall(message: MessageRef, { revoke = false, signal, ...rest }: RecallOptions = {}): Promise<Mutation> {
+  async recall(message: MessageRef, options: RecallOptions & { forgetHistory?: boolean } = {}): Promise<Mutation> {
+    const { revoke = false, forgetHistory = false, signal, ...rest } = options;
     rejectUnknown(rest);
-    return mutate(this.#context, this.name, message, revoke, (request) =>
-      this.#context.transport.invoke(InventoryService.recall, request, "idempotent", { signal }),
-    );
+    return mutate(this.#context, this.name, message, revoke, ({ target, producer }) => {
+      const request = { target: { ...target, forgetHistory }, producer };
+      return this.#context.transport.invoke(InventoryService.recall, request, "idempotent", { signal });
+    });
   }
 
   /** Changes the due time of messages, but not of failed jobs. Check `outcome`: only `"done"` is a success. */

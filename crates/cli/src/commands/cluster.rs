@@ -96,7 +96,8 @@ pub enum ClusterCommand {
     Digest,
     /// Erase deleted messages from the files of every node now
     ///
-    /// Rewrites the log, state store and snapshots of all namespaces. Backups and the archive are not changed.
+    /// Rewrites the log, state store and snapshots of all namespaces. Backups, the archive and message history are
+    /// not changed. The command says how long they keep deleted data.
     ///
     /// Names the replicas that could not be erased or reached, and then exits with status 1. Their nodes erase as soon
     /// as they can.

@@ -67,6 +67,18 @@ pub struct SelectorArguments {
 }
 
 #[derive(Debug, Args)]
+pub struct RecallArguments {
+    #[command(flatten)]
+    selector: SelectorArguments,
+    /// Also delete the history of the jobs, with their IDs, errors and stack traces
+    ///
+    /// This covers every queue that a job has passed through. With an ID or a handle, it also covers a job that has
+    /// already finished, although the command then reports that it could not be recalled.
+    #[arg(long)]
+    forget_history: bool,
+}
+
+#[derive(Debug, Args)]
 pub struct PurgeArguments {
     /// Queue name
     queue: String,
@@ -182,9 +194,14 @@ impl SelectorArguments {
     }
 }
 
-pub async fn recall(global: &GlobalArguments, arguments: SelectorArguments) -> anyhow::Result<()> {
-    super::matching_schedules::mention(global, arguments.scope.queue.as_deref(), &arguments.filter.conditions).await?;
-    run(global, &arguments, Change::Recall).await
+pub async fn recall(global: &GlobalArguments, arguments: RecallArguments) -> anyhow::Result<()> {
+    let RecallArguments { selector, forget_history } = arguments;
+    super::matching_schedules::mention(global, selector.scope.queue.as_deref(), &selector.filter.conditions).await?;
+    run(global, &selector, Change::Recall { forget_history }).await
+}
+
+pub async fn purge(global: &GlobalArguments, arguments: PurgeArguments) -> anyhow::Result<()> {
+    recall(global, RecallArguments { selector: arguments.into(), forget_history: false }).await
 }
 
 pub async fn expire(global: &GlobalArguments, arguments: SelectorArguments) -> anyhow::Result<()> {

@@ -146,7 +146,7 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
         }
         QueueCommand::Pause { queue } => set_paused(global, &queue, true).await,
         QueueCommand::Resume { queue } => set_paused(global, &queue, false).await,
-        QueueCommand::Purge(arguments) => mutate::recall(global, arguments.into()).await,
+        QueueCommand::Purge(arguments) => mutate::purge(global, arguments).await,
         QueueCommand::Delete { queue, if_empty, if_unused, confirm } => {
             if confirm.will_ask() {
                 let messages = if if_empty { "no messages".to_owned() } else { contents(&client, &queue).await? };

@@ -73,6 +73,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Cancel a message by its handle", "dwell recall default/orders/7"),
     ("Count the messages that a filter would cancel", "dwell recall orders --header customer=17 --dry-run"),
     ("Cancel one customer's messages in all queues", "dwell recall --all-queues --header customer=17"),
+    ("Remove a job together with its errors", "dwell recall orders --message-id order-42 --forget-history"),
     ("Cancel a message that a delayed exchange holds", "dwell recall later@delayed --message-id order-42"),
     ("Receive up to 10 messages, waiting up to 5 seconds", "dwell receive orders --messages-max 10 --wait 5s"),
     ("Receive a message and retry it in one minute", "dwell receive orders --nack=1m"),

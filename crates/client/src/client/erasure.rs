@@ -13,8 +13,8 @@ impl Client {
     /// # Errors
     ///
     /// Returns [`Error::PermissionDenied`] unless the user is an administrator.
-    pub async fn request_erasure(&self) -> Result<u64, Error> {
-        self.core.call(Policy::WRITE, v1::RequestErasureRequest {}).await.result.map(|response| response.request_id)
+    pub async fn request_erasure(&self) -> Result<v1::RequestErasureResponse, Error> {
+        self.core.call(Policy::WRITE, v1::RequestErasureRequest {}).await.result
     }
 
     /// Returns the outcome of the latest erasure on the node at `address`. Does not retry.

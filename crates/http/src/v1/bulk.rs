@@ -104,12 +104,15 @@ struct Selection {
     /// If true, the messages are only counted.
     #[serde(default)]
     dry_run: bool,
+    /// If true, the history of the jobs is also deleted, with their IDs and errors.
+    #[serde(default)]
+    forget_history: bool,
 }
 
 impl Selection {
     /// Converts the selection. `queue` is empty if the path names none.
     fn in_queue(self, queue: String) -> Result<v1::Selection> {
-        let Selection { filter, handles, all, revoke, dry_run } = self;
+        let Selection { filter, handles, all, revoke, dry_run, forget_history } = self;
         // An empty list must not widen the operation to everything that the filter matches.
         if handles.as_ref().is_some_and(|it| it.0.is_empty()) {
             return Err(Problem::invalid_field("handles", "must not be empty"));
@@ -123,7 +126,16 @@ impl Selection {
         let all_queues = queue.is_empty() && handles.is_none();
         let handle = |Handle { queue, sequence }| v1::Handle { namespace: String::new(), queue, sequence };
         let handles = handles.into_iter().flat_map(|it| it.0).map(handle).collect();
-        Ok(v1::Selection { queue, filter: filter.map(Into::into), revoke, all, all_queues, handles, dry_run })
+        Ok(v1::Selection {
+            queue,
+            filter: filter.map(Into::into),
+            revoke,
+            all,
+            all_queues,
+            handles,
+            dry_run,
+            forget_history,
+        })
     }
 }
 
@@ -147,7 +159,7 @@ async fn bulk_recall(
     run(&caller, &headers, v1::RecallMatchingRequest { selection }).await
 }
 
-/// The fields of a `Selection`, and either `delay` or `due_at`.
+/// The fields of a `Selection` except `forget_history`, and either `delay` or `due_at`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct BulkReschedule {
@@ -177,12 +189,12 @@ async fn bulk_reschedule(
     Json(body): Json<BulkReschedule>,
 ) -> Result<Response> {
     let BulkReschedule { filter, handles, all, revoke, dry_run, delay, due_at } = body;
-    let selection = Some(Selection { filter, handles, all, revoke, dry_run }.in_queue(queue)?);
+    let selection = Some(Selection { filter, handles, all, revoke, dry_run, forget_history: false }.in_queue(queue)?);
     let time = Some(new_time(delay, due_at)?);
     run(&caller, &headers, v1::RescheduleMatchingRequest { selection, time }).await
 }
 
-/// The fields of a `Selection` except `revoke`.
+/// The fields of a `Selection` except `revoke` and `forget_history`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct BulkRetry {
@@ -209,11 +221,12 @@ async fn bulk_retry(
     Json(body): Json<BulkRetry>,
 ) -> Result<Response> {
     let BulkRetry { filter, handles, all, dry_run } = body;
-    let selection = Some(Selection { filter, handles, all, revoke: false, dry_run }.in_queue(queue)?);
+    let selection =
+        Some(Selection { filter, handles, all, revoke: false, dry_run, forget_history: false }.in_queue(queue)?);
     run(&caller, &headers, v1::RetryMatchingRequest { selection }).await
 }
 
-/// The fields of a `Selection` except `revoke`, and a destination.
+/// The fields of a `Selection` except `revoke` and `forget_history`, and a destination.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct BulkMove {
@@ -242,7 +255,8 @@ async fn bulk_move(
     Json(body): Json<BulkMove>,
 ) -> Result<Response> {
     let BulkMove { filter, handles, all, dry_run, to_queue } = body;
-    let selection = Some(Selection { filter, handles, all, revoke: false, dry_run }.in_queue(queue)?);
+    let selection =
+        Some(Selection { filter, handles, all, revoke: false, dry_run, forget_history: false }.in_queue(queue)?);
     run(&caller, &headers, v1::MoveMatchingRequest { selection, to_queue }).await
 }
 

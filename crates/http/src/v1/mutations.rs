@@ -37,6 +37,9 @@ struct Target {
     /// The last sequence number in the previous response, if it had `has_more`.
     #[serde(default)]
     after: u64,
+    /// If true, a recall also deletes the history of the jobs, with their IDs and errors, even if they have finished.
+    #[serde(default)]
+    forget_history: bool,
 }
 
 impl Target {
@@ -46,11 +49,17 @@ impl Target {
             (None, Some(sequences)) => By::Sequences(v1::Sequences { sequences }),
             _ => return Err(Problem::invalid("set either `id` or `sequences`")),
         };
-        Ok(v1::Target { queue, by: Some(by), revoke: self.revoke, after: self.after })
+        Ok(v1::Target {
+            queue,
+            by: Some(by),
+            revoke: self.revoke,
+            after: self.after,
+            forget_history: self.forget_history,
+        })
     }
 }
 
-/// The fields of a `Target`, and either `delay` or `due_at`.
+/// The fields of a `Target` except `forget_history`, and either `delay` or `due_at`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Reschedule {
@@ -142,7 +151,7 @@ async fn reschedule(
     Json(body): Json<Reschedule>,
 ) -> Result<Json<Mutated>> {
     let Reschedule { id, sequences, revoke, after, delay, due_at } = body;
-    let target = Some(Target { id, sequences, revoke, after }.in_queue(queue)?);
+    let target = Some(Target { id, sequences, revoke, after, forget_history: false }.in_queue(queue)?);
     let time = Some(new_time(delay, due_at)?);
     let request = |producer| v1::RescheduleRequest { target, time, producer };
     key.write(&caller, request, |_| false).await.map(mutated)
@@ -177,7 +186,7 @@ async fn retry(
     Json(body): Json<Retry>,
 ) -> Result<Json<Mutated>> {
     let Retry { id, sequences, after } = body;
-    let target = Some(Target { id, sequences, revoke: false, after }.in_queue(queue)?);
+    let target = Some(Target { id, sequences, revoke: false, after, forget_history: false }.in_queue(queue)?);
     key.write(&caller, |producer| v1::RetryRequest { target, producer }, |_| false).await.map(mutated)
 }
 

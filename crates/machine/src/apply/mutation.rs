@@ -3,3 +3,4 @@
 mod action;
 pub(crate) mod targeted;
 pub(crate) mod bulk;
+pub(crate) mod forget;

@@ -5,7 +5,7 @@ use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSes
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
 use super::exchange::{Binding, DeclareExchange, DeleteExchange, DestinationKind, Unbind};
 use super::message::{DeleteProducer, Publish, Transact};
-use super::mutation::{MoveMatching, Mutate, MutateById, MutateMatching};
+use super::mutation::{ForgetHistory, MoveMatching, Mutate, MutateById, MutateMatching};
 use super::namespace::{
     CreateNamespace, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace, ResumeNamespace, SettleNamespace,
     UpdateNamespace,
@@ -87,6 +87,8 @@ pub enum Command {
     AdvanceIds(AdvanceIds),
     #[prost(message, tag = "40")]
     MoveMatching(MoveMatching),
+    #[prost(message, tag = "49")]
+    ForgetHistory(ForgetHistory),
     #[prost(message, tag = "41")]
     FireSchedules(FireSchedules),
     #[prost(message, tag = "42")]

@@ -152,6 +152,24 @@ pub struct MoveMatching {
     pub to: String,
 }
 
+/// A command that deletes the events of some messages from one part of a queue's history. The reply contains the cursor
+/// for the next part.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ForgetHistory {
+    /// The queue's name. A missing queue has no history, so the command succeeds.
+    #[prost(string, tag = "1")]
+    pub queue: String,
+    /// The sequence numbers of the messages.
+    #[prost(uint64, repeated, tag = "2")]
+    pub sequences: Vec<u64>,
+    /// If not empty, also selects all messages that had this ID.
+    #[prost(string, tag = "3")]
+    pub message_id: String,
+    /// The cursor returned for the previous part, or `None` to start with the newest events.
+    #[prost(uint64, optional, tag = "4")]
+    pub before: Option<u64>,
+}
+
 /// A filter on the messages of a queue. A message must satisfy all conditions.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Filter {

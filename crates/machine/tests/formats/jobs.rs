@@ -109,6 +109,17 @@ fn history_matches_the_recorded_files() {
 }
 
 #[test]
+fn forgotten_history_matches_the_recorded_files() {
+    let messages = publish(["a", "b", "c"].map(message).into());
+    let forget = ForgetHistory { queue: orders(), sequences: vec![2], message_id: "a".into(), before: Some(1) };
+    let start = vec![declare(QueueSettings::default()), attach(false), messages, snooze(1)];
+    check_log("forgotten", vec![(START_MS, start), (START_MS + 1, vec![Command::ForgetHistory(forget)])]);
+    let store = golden::rows("forgotten");
+    let machine = Machine::open(&store).unwrap();
+    assert_eq!(["a", "b", "c"].map(|id| history(&machine, &store, id).events.len()), [0, 0, 2]);
+}
+
+#[test]
 fn suspects_and_failed_messages_match_the_recorded_files() {
     let failed = Some(FailedSettings { discard: false, retention_ms: 600_000, bytes_max: 65_536 });
     let settings = QueueSettings { attempts_max: 1, failed, ..QueueSettings::default() };

@@ -42,6 +42,30 @@ fn publish_at(node: &mut Node, id: &str, times: impl IntoIterator<Item = u64>) {
 }
 
 #[test]
+fn forgetting_a_job_deletes_its_events_in_bounded_steps_and_keeps_all_others() {
+    let mut node = Node::plain();
+    node.publish([named("private-id"), named("other")]);
+    node.receive(1);
+    node.nack(0, Nack { reject: true, error: "private-".into(), stack_trace: "private-".into(), ..Nack::default() });
+    publish_at(&mut node, "filler", 1..2200);
+    node.recall("private-id");
+    let mut command = ForgetHistory { queue: QUEUE.into(), message_id: "private-id".into(), ..Default::default() };
+    let mut steps = 1;
+    while let Reply::HistoryForgotten { next: Some(next), .. } = node.apply(Command::ForgetHistory(command.clone())) {
+        command.before = Some(next);
+        steps += 1;
+    }
+    assert_eq!(steps, 2);
+    node.reopen();
+    assert_eq!(kinds(&node, Sequence(1)), []);
+    assert_eq!((kinds(&node, MessageId("other")), times(&node, "filler").len()), (vec![Published], 2199));
+    let mut pages = node.store.rows().filter(|row| row.0 == Table::History);
+    assert!(pages.all(|row| !String::from_utf8_lossy(row.2.as_ref()).contains("private-")));
+    drop(pages);
+    node.assert_deletes_cleanly();
+}
+
+#[test]
 fn history_names_the_user_who_changed_a_message() {
     use HistoryEventKind::{Expired, Moved, Recalled};
 

@@ -383,7 +383,7 @@ impl Reference {
             Command::ResumeNamespace(_) => panic!("pauses are tested separately"),
             Command::SetStorageLimits(_) => panic!("storage limits are tested separately"),
             Command::Pinned(_) => panic!("pinned commands are tested separately"),
-            Command::RequestErasure(()) => panic!("erasure is tested separately"),
+            Command::RequestErasure(()) | Command::ForgetHistory(_) => panic!("erasure is tested separately"),
             Command::RenewTimeZones(_) => panic!("workloads contain no cron schedules or tzdb updates"),
             Command::CreateNamespace(_)
             | Command::UpdateNamespace(_)

@@ -178,7 +178,7 @@ impl Runner {
             }
             Reply::NamespaceDeleted { deleted: true } => "namespace deleted".into(),
             Reply::NamespaceDeleted { deleted: false } => "namespace not found".into(),
-            Reply::Done => String::new(),
+            Reply::Done | Reply::HistoryForgotten { .. } => String::new(),
             Reply::Refused(refusal) => format!("refused: {refusal}"),
         })
     }

@@ -124,6 +124,12 @@ async fn exchange(
     Ok(())
 }
 
+/// Returns the longest time for which the archive keeps deleted data. The base that has it is replaced, that replacement
+/// leaves the retention period, and retention is next applied.
+pub fn lifetime_max(context: &Context) -> Duration {
+    context.base_age_max() + context.retention + EXPIRY_INTERVAL_MAX.min(context.base_age_max())
+}
+
 /// Applies retention until the node stops.
 pub async fn expire(context: Arc<Context>, cluster_view: ClusterView) {
     let interval = context.base_age_max().min(EXPIRY_INTERVAL_MAX);

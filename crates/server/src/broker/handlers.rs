@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod consume;
 pub mod deliveries;
 pub mod exchanges;
+mod forget;
 pub mod inventory;
 pub mod leases;
 pub mod membership;

@@ -12,7 +12,7 @@ const HOUR_MS: i64 = 60 * 60 * 1000;
 
 fn named(sequences: Vec<u64>) -> Option<v1::Target> {
     let by = Some(By::Sequences(v1::Sequences { sequences }));
-    Some(v1::Target { queue: "q".into(), by, revoke: false, after: 0 })
+    Some(v1::Target { queue: "q".into(), by, ..Default::default() })
 }
 
 fn outcomes(response: &v1::MutationResponse) -> Vec<v1::MutationOutcome> {
@@ -85,7 +85,7 @@ async fn messages_can_be_recalled_by_message_id() {
         v1::PublishMessage { message: Some(content), ..delayed("q", HOUR_MS) }
     };
     client.publish(vec![with_id("a"), with_id("b"), with_id("a")]).await.unwrap();
-    let target = v1::Target { queue: "q".into(), by: Some(By::MessageId("a".into())), revoke: false, after: 0 };
+    let target = v1::Target { queue: "q".into(), by: Some(By::MessageId("a".into())), ..Default::default() };
     let recall = v1::RecallRequest { target: Some(target), ..Default::default() };
     let answers = client.inventory.recall(recall).await.unwrap().into_inner();
     assert_eq!((outcomes(&answers), answers.has_more), (vec![v1::MutationOutcome::Done; 2], false));
@@ -93,7 +93,7 @@ async fn messages_can_be_recalled_by_message_id() {
 }
 
 fn by_id(id: &str) -> Option<v1::Target> {
-    Some(v1::Target { queue: "q".into(), by: Some(By::MessageId(id.into())), revoke: false, after: 0 })
+    Some(v1::Target { queue: "q".into(), by: Some(By::MessageId(id.into())), ..Default::default() })
 }
 
 fn number(sequence: u64) -> Option<v1::ProducerSequence> {

@@ -3,11 +3,13 @@
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, Member};
+use dwell_proto::v1::RequestErasureResponse;
 use futures::future::try_join_all;
 use serde_json::json;
 
 use crate::arguments::GlobalArguments;
 use crate::output::{self, OutputFormat};
+use crate::time::format_time_ms;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -18,7 +20,7 @@ const RECEIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let client = global.client()?;
-    let request_id = client.request_erasure().await?;
+    let RequestErasureResponse { request_id, archived_until_ms } = client.request_erasure().await?;
     let (members, namespaces) = (client.discover().await?.members, client.list_namespaces().await?);
     let nodes = members.iter().map(async |member| {
         let id = member.node_id;
@@ -35,6 +37,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         anyhow::Ok(problems.is_empty())
     });
     let failed = try_join_all(nodes).await?.into_iter().filter(|is_erased| !is_erased).count();
+    print_remaining(global.output, archived_until_ms)?;
     anyhow::ensure!(
         failed == 0,
         "deleted data may remain on {failed} of {}; the nodes keep trying, so run the command again to confirm",
@@ -59,6 +62,28 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Prints the places that an erasure does not reach.
+fn print_remaining(format: OutputFormat, archived_until_ms: Option<i64>) -> anyhow::Result<()> {
+    let archive = archived_until_ms.map(|at_ms| {
+        ("archive", format!("deleted messages, until {} if the store stays reachable", format_time_ms(at_ms)))
+    });
+    let backups = ("backups", "deleted messages, until you prune the backups that started before now".to_owned());
+    let history = (
+        "history",
+        "IDs, errors and stack traces, until the first erasure after their queue's history retention (7 days by default); \
+         `dwell recall --forget-history` deletes them sooner"
+            .to_owned(),
+    );
+    let places: Vec<_> = archive.into_iter().chain([backups, history]).collect();
+    let text: String = places.iter().map(|(place, what)| format!("\n  {place}: {what}")).collect();
+    let remaining: Vec<_> = places.iter().map(|(place, what)| json!({ "place": place, "description": what })).collect();
+    output::print(
+        format,
+        format!("not erased:{text}"),
+        json!({ "remaining": remaining, "archived_until_ms": archived_until_ms }),
+    )
 }
 
 /// Waits until a node has attempted the request, and returns the problems that it had.

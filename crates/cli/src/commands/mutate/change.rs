@@ -10,7 +10,7 @@ use crate::time::{format_duration_ms, format_time_ms};
 /// The mutation to apply to the selected messages.
 #[derive(Debug, Clone, Copy)]
 pub enum Change {
-    Recall,
+    Recall { forget_history: bool },
     Reschedule(Requested),
     Retry,
     Expire,
@@ -19,7 +19,8 @@ pub enum Change {
 impl Change {
     pub async fn named(self, client: &Client, target: Target) -> Result<Mutation, Error> {
         match self {
-            Change::Recall => client.recall(target).await,
+            Change::Recall { forget_history: false } => client.recall(target).await,
+            Change::Recall { forget_history: true } => client.recall(target.forget_history()).await,
             Change::Reschedule(time) => client.reschedule(target, time.into()).await,
             Change::Retry => client.retry(target).await,
             Change::Expire => client.expire_now(target).await,
@@ -28,7 +29,8 @@ impl Change {
 
     pub async fn matching(self, client: &Client, selection: Selection) -> Result<BulkMutation, Error> {
         match self {
-            Change::Recall => client.recall_matching(selection).await,
+            Change::Recall { forget_history: false } => client.recall_matching(selection).await,
+            Change::Recall { forget_history: true } => client.recall_matching(selection.forget_history()).await,
             Change::Reschedule(time) => client.reschedule_matching(selection, time.into()).await,
             Change::Retry => client.retry_matching(selection).await,
             Change::Expire => client.expire_matching(selection).await,
@@ -46,7 +48,7 @@ impl Change {
             }
         };
         let action = match self {
-            Change::Recall => "permanently removes",
+            Change::Recall { .. } => "permanently removes",
             Change::Reschedule(_) => "overwrites the due time of",
             Change::Retry => "retries",
             Change::Expire => "expires",
@@ -56,7 +58,7 @@ impl Change {
 
     pub fn verb(self) -> Verb {
         match self {
-            Change::Recall => Verb::Recall,
+            Change::Recall { .. } => Verb::Recall,
             Change::Reschedule(_) => Verb::Reschedule,
             Change::Retry => Verb::Retry,
             Change::Expire => Verb::Expire,
@@ -70,7 +72,8 @@ impl Change {
                 vec!["--delay".to_owned(), format_duration_ms(delay.as_millis().try_into().unwrap_or(i64::MAX))]
             }
             Change::Reschedule(Requested::DueAt(at_ms)) => vec!["--due-at".to_owned(), format_time_ms(at_ms)],
-            Change::Recall | Change::Retry | Change::Expire => Vec::new(),
+            Change::Recall { forget_history: true } => vec!["--forget-history".to_owned()],
+            Change::Recall { forget_history: false } | Change::Retry | Change::Expire => Vec::new(),
         }
     }
 }

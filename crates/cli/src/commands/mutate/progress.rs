@@ -63,7 +63,11 @@ pub fn check_complete(progress: &MutationProgress, invocation: &Invocation) -> a
         let advice = invocation.for_holding_queues(&progress.holding_queues);
         bail!("{messages} could not be {}{advice}", invocation.verb.done());
     }
-    ensure!(queues_denied == 0, "skipped {} from which you may not recall", output::plural(queues_denied, "queue"));
+    ensure!(
+        queues_denied == 0,
+        "skipped {} from which you may not recall, or that this filter needs you to browse",
+        output::plural(queues_denied, "queue")
+    );
     ensure!(
         !progress.may_be_incomplete,
         "messages that moved or were replaced may have been missed; run `dwell search`"

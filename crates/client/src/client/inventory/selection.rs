@@ -37,13 +37,20 @@ impl Target {
     }
 
     fn new(queue: String, by: By) -> Target {
-        Target { target: v1::Target { queue, by: Some(by), revoke: false, after: 0 }, namespace: String::new() }
+        Target { target: v1::Target { queue, by: Some(by), ..Default::default() }, namespace: String::new() }
     }
 
     /// Also targets leased messages, and revokes their leases. Their outcome is
     /// [`Revoked`](crate::MutationOutcome::Revoked), and their deliveries are [cancelled](crate::Delivery::cancelled).
     pub fn revoke(mut self) -> Target {
         self.target.revoke = true;
+        self
+    }
+
+    /// Makes a recall also delete the history of the jobs, with their IDs, errors and stack traces, in every queue that
+    /// they have passed through. This also works for jobs that have already finished. Other operations reject it.
+    pub fn forget_history(mut self) -> Target {
+        self.target.forget_history = true;
         self
     }
 
@@ -172,6 +179,12 @@ impl Selection {
     /// Also selects leased messages, and revokes their leases.
     pub fn revoke(mut self) -> Selection {
         self.0.revoke = true;
+        self
+    }
+
+    /// Makes a recall also delete the history of the matching jobs. See [`Target::forget_history`].
+    pub fn forget_history(mut self) -> Selection {
+        self.0.forget_history = true;
         self
     }
 

@@ -1,8 +1,9 @@
 //! A queue's message history: an append-only log of events, bounded by age and size.
 //!
 //! Events are written far more often than they are read, so there is no row per message. Each log entry appends
-//! immutable *pages*, and each full *segment* of pages gets one index row with the fingerprints of its messages. A
+//! *pages*, and each full *segment* of pages gets one index row with the fingerprints of its messages. A
 //! lookup scans the index and decodes only the pages that match. No events stay in memory between log entries.
+//! A page is rewritten only when a client asks to forget a message.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -136,6 +137,54 @@ impl History {
         found: &mut Vec<HistoryEvent>,
         bytes_read: &mut u64,
     ) -> StoreResult<u64> {
+        let (start, candidates) = self.candidates(store, is_wanted, before, bytes_read)?;
+        for number in candidates {
+            let page = self.read(store, number)?;
+            *bytes_read += page.events.len() as u64;
+            found.extend(decode_events(page)?.into_iter().rev());
+        }
+        Ok(start)
+    }
+
+    /// Like [`Self::search_segment`], but deletes the events of those pages for which `keeps` returns `false`. The pages
+    /// keep their fingerprints, so the index stays valid.
+    pub fn retain_in_segment(
+        &mut self,
+        store: &mut impl Store,
+        is_wanted: impl Fn(u32) -> bool,
+        before: u64,
+        mut keeps: impl FnMut(&HistoryEvent) -> bool,
+        bytes_read: &mut u64,
+    ) -> StoreResult<u64> {
+        let (start, candidates) = self.candidates(store, is_wanted, before, bytes_read)?;
+        for number in candidates {
+            let page = self.read(store, number)?;
+            *bytes_read += page.events.len() as u64;
+            let mut kept = Vec::new();
+            for event in decode_events(page.clone())?.into_iter().filter(&mut keeps) {
+                encode_event(&HistoryEvent { at_ms: 0, ..event }, &mut kept);
+            }
+            if kept.len() < page.events.len() {
+                self.row.bytes -= (page.events.len() - kept.len()) as u64;
+                let page = HistoryPageRecord { events: kept.into(), ..page };
+                let key = key::message(self.queue_id, number);
+                // A row of a write-once table must be deleted before it is written again.
+                store.delete(Table::History, &key);
+                store.put_record(Table::History, &key, &page);
+            }
+        }
+        Ok(start)
+    }
+
+    /// Returns the first page of the segment that contains the page before `before`, and those of its pages before
+    /// `before` that have a wanted fingerprint, newest first.
+    fn candidates(
+        &self,
+        store: &impl StoreRead,
+        is_wanted: impl Fn(u32) -> bool,
+        before: u64,
+        bytes_read: &mut u64,
+    ) -> StoreResult<(u64, Vec<u64>)> {
         let segment = (before - 1) / PAGES_PER_SEGMENT;
         let pages = self.pages_of(segment);
         let index = match store.get_record(Table::HistoryIndex, &key::message(self.queue_id, segment))? {
@@ -143,14 +192,10 @@ impl History {
             None => self.build_index(store, segment)?,
         };
         *bytes_read += index.encoded_len() as u64;
-        for (number, fingerprints) in pages.clone().rev().zip(index.pages.iter().rev()) {
-            if number < before && fingerprints.as_chunks::<4>().0.iter().any(|it| is_wanted(u32::from_le_bytes(*it))) {
-                let page = self.read(store, number)?;
-                *bytes_read += page.events.len() as u64;
-                found.extend(decode_events(page)?.into_iter().rev());
-            }
-        }
-        Ok(pages.start)
+        let matching = pages.clone().rev().zip(index.pages.iter().rev()).filter(|(number, fingerprints)| {
+            *number < before && fingerprints.as_chunks::<4>().0.iter().any(|it| is_wanted(u32::from_le_bytes(*it)))
+        });
+        Ok((pages.start, matching.map(|(number, _)| number).collect()))
     }
 
     fn append(&mut self, store: &mut impl Store, page: &HistoryPageRecord) -> StoreResult<()> {
@@ -231,11 +276,16 @@ fn encode_page(events: &[HistoryEvent], clock: &Clock) -> HistoryPageRecord {
         if std::mem::replace(&mut previous, event.sequence) != event.sequence {
             fingerprints.extend([event.sequence, event.message_id_hash].map(fingerprint));
         }
-        prost::encoding::encode_varint(event.encoded_len() as u64, &mut encoded);
-        event.encode_raw(&mut encoded);
+        encode_event(event, &mut encoded);
     }
     let (fingerprints, events) = (Bytes::from(fingerprints.into_flattened()), Bytes::from(encoded));
     HistoryPageRecord { at_ms: clock.now_ms(), elapsed_ms: clock.elapsed_ms(), fingerprints, events }
+}
+
+#[inline]
+fn encode_event(event: &HistoryEvent, encoded: &mut Vec<u8>) {
+    prost::encoding::encode_varint(event.encoded_len() as u64, encoded);
+    event.encode_raw(encoded);
 }
 
 fn decode_events(mut page: HistoryPageRecord) -> StoreResult<Vec<HistoryEvent>> {

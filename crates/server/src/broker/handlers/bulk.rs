@@ -12,8 +12,8 @@ use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    BulkCounts, Command, DryRun, Filter, MoveMatching, MutateMatching, Mutation, Refusal, Reply, Reschedule, ScanStart,
-    SearchPurpose,
+    BulkCounts, Command, DryRun, Filter, ForgetHistory, MoveMatching, MutateMatching, Mutation, Refusal, Reply,
+    Reschedule, ScanStart, SearchPurpose,
 };
 use dwell_proto::v1;
 use tokio::sync::mpsc;
@@ -27,6 +27,7 @@ use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::{Executor, accepted};
+use crate::broker::handlers::forget;
 use crate::broker::handlers::searcher::{Purpose, Searcher};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
@@ -78,6 +79,9 @@ impl BulkMutator {
             Mutation::Retry(_) => validate::retried(selection, now_ms)?,
             _ => validate::selection(selection, now_ms)?,
         };
+        if !matches!(mutation, Mutation::Recall(_)) {
+            validate::keeps_history("selection", selected.forget_history)?;
+        }
         if let Mutation::Reschedule(to) = &mut mutation
             && to.delay_ms > 0
             && !matches!(selected.scope, Scope::Queue(_))
@@ -104,7 +108,7 @@ impl BulkMutator {
         selected: Selected,
         action: Action,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        let Selected { scope, filter, revoke, dry_run, probes_content } = selected;
+        let Selected { scope, filter, revoke, dry_run, probes_content, forget_history } = selected;
         self.check_scope(call, &scope, probes_content)?;
         if let Scope::Handles { sequences, .. } = &scope {
             call.caller.audit().selected(sequences);
@@ -116,6 +120,7 @@ impl BulkMutator {
             action,
             filter,
             probes_content,
+            forgets_history: forget_history && !dry_run,
             revoke,
             dry_run: dry_run.then(DryRun::default),
             progress: v1::MutationProgress::default(),
@@ -126,8 +131,10 @@ impl BulkMutator {
         };
         self.executor.group().spawn_serving(on_behalf_of(fairness_key(), async move {
             let result = match scope {
+                // A scan does not tell which messages it has removed.
+                Scope::Queue(queue) if run.forgets_history => run.by_search(Some(queue)).await,
                 Scope::Queue(queue) => run.in_queue(&queue).await,
-                Scope::AllQueues => run.in_all_queues().await,
+                Scope::AllQueues => run.by_search(None).await,
                 Scope::Handles { sequences, .. } => run.on_handles(sequences).await,
             };
             if let Err(Stop::Failed(status)) = result {
@@ -212,6 +219,7 @@ struct Run {
     action: Action,
     filter: Filter,
     probes_content: bool,
+    forgets_history: bool,
     revoke: bool,
     /// `None` unless this is a dry run.
     dry_run: Option<DryRun>,
@@ -288,9 +296,10 @@ impl Run {
         self.on_matches(searcher).await
     }
 
-    async fn in_all_queues(&mut self) -> Result<(), Stop> {
+    /// Processes the matches in one queue or in all queues.
+    async fn by_search(&mut self, queue: Option<String>) -> Result<(), Stop> {
         let BulkMutator { executor, pacer, .. } = &self.mutator;
-        let searcher = Searcher::start(executor.group(), pacer, &self.call, None, self.filter.clone(), self.purpose());
+        let searcher = Searcher::start(executor.group(), pacer, &self.call, queue, self.filter.clone(), self.purpose());
         self.on_matches(searcher.await?).await
     }
 
@@ -361,7 +370,14 @@ impl Run {
     async fn on_listed(&mut self, queue: &str, sequences: Vec<u64>) -> Result<u64, Stop> {
         let accounted = |run: &Run| run.progress.matched.cast_signed() + run.unchanged;
         let expected = accounted(self) + sequences.len() as i64;
-        self.run_batches(queue, Filter { sequences, ..self.filter.clone() }, |_| {}).await?;
+        let jobs = self.forgets_history.then(|| ForgetHistory {
+            queue: queue.to_owned(),
+            sequences: sequences.clone(),
+            ..Default::default()
+        });
+        let (executor, caller) = (self.mutator.executor.clone(), self.call.caller.clone());
+        let filter = Filter { sequences, ..self.filter.clone() };
+        forget::around(&executor, &caller, jobs, self.run_batches(queue, filter, |_| {})).await?;
         if self.refusal.is_some() {
             // The refused messages are not gone.
             return Ok(0);

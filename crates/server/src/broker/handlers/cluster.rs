@@ -195,7 +195,9 @@ impl ClusterHandler {
     ) -> Result<v1::RequestErasureResponse, RequestError> {
         self.executor.execute(Command::RequestErasure(())).await?;
         let request_id = self.executor.group().read(Consistency::Stale, Machine::erasure_request_id).await?;
-        Ok(v1::RequestErasureResponse { request_id })
+        let until = self.archiver.lifetime_max().map(|lifetime| Duration::from_millis(self.clock.now_ms()) + lifetime);
+        let archived_until_ms = until.map(|until| i64::try_from(until.as_millis()).unwrap_or(i64::MAX));
+        Ok(v1::RequestErasureResponse { request_id, archived_until_ms })
     }
 
     pub async fn get_erasure_status(

@@ -1,6 +1,8 @@
 //! Modifies the messages with given sequence numbers or a given message ID, in a single command.
 
-use dwell_machine::{Command, HeldMessages, Mutate, MutateById, Mutation, MutationOutcome, ProducerSequence, Reply};
+use dwell_machine::{
+    Command, ForgetHistory, HeldMessages, Mutate, MutateById, Mutation, MutationOutcome, ProducerSequence, Reply,
+};
 use dwell_proto::v1;
 use dwell_proto::v1::target::By;
 
@@ -10,6 +12,7 @@ use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::full_queue;
 use crate::broker::handlers::deliveries::handle_of;
+use crate::broker::handlers::forget;
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
 use crate::broker::validate::{self, Named};
@@ -47,11 +50,16 @@ impl Mutator {
             }
             _ => validate::target(target)?,
         };
+        if !matches!(mutation, Mutation::Recall(_)) {
+            validate::keeps_history("target", named.forget_history)?;
+        }
         let producer = validate::producer(producer)?;
         let queue = named.queue.clone();
+        let forgotten = named.forget_history.then(|| history_of(&named));
         let command =
             scoped_to(&call.principal, command(named, producer, mutation, call.caller.recall_pattern()).with_digest());
-        let reply = self.executor.propose(call.pin(command)?).await;
+        let mutating = self.executor.propose(call.pin(command)?);
+        let reply = forget::around(&self.executor, &call.caller, forgotten, mutating).await;
         match full_queue::explained(&self.executor, &call.caller, reply).await? {
             Reply::Mutated { outcomes, held, has_more, duplicate } => Ok(v1::MutationResponse {
                 mutated: outcomes
@@ -66,13 +74,21 @@ impl Mutator {
     }
 }
 
+fn history_of(Named { queue, by, .. }: &Named) -> ForgetHistory {
+    let jobs = ForgetHistory { queue: queue.clone(), ..Default::default() };
+    match by.clone() {
+        By::Sequences(v1::Sequences { sequences }) => ForgetHistory { sequences, ..jobs },
+        By::MessageId(message_id) => ForgetHistory { message_id, ..jobs },
+    }
+}
+
 fn command(
     named: Named,
     producer: Option<ProducerSequence>,
     mutation: Mutation,
     recall_pattern: Option<String>,
 ) -> Command {
-    let Named { queue, by, revoke, after } = named;
+    let Named { queue, by, revoke, after, .. } = named;
     let mutation = Some(mutation);
     match by {
         By::Sequences(v1::Sequences { sequences }) => Command::Mutate(Mutate {

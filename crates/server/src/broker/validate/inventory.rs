@@ -27,6 +27,8 @@ pub struct Named {
     pub revoke: bool,
     /// The pagination cursor for a lookup by message ID. Only messages with a higher sequence number are included.
     pub after: u64,
+    /// Whether to delete the history of the messages.
+    pub forget_history: bool,
 }
 
 /// Where a bulk operation looks for messages.
@@ -53,6 +55,8 @@ pub struct Selected {
     pub dry_run: bool,
     /// Whether the filter requires the permission to browse.
     pub probes_content: bool,
+    /// Whether to delete the history of the messages.
+    pub forget_history: bool,
 }
 
 /// The lookup key of a `GetMessage` request.
@@ -74,6 +78,14 @@ pub fn target(target: Option<v1::Target>) -> Checked<Named> {
     under("target", checked_target(target.unwrap_or_default()))
 }
 
+/// Rejects the `forget_history` in the field `parent` of a request that is not a recall.
+pub fn keeps_history(parent: &str, forget_history: bool) -> Checked<()> {
+    if forget_history {
+        return under(parent, invalid("forget_history", "must not be set, because only a recall can forget a job"));
+    }
+    Ok(())
+}
+
 /// Like [`target`], for a retry.
 pub fn retried_target(given: Option<v1::Target>) -> Checked<Named> {
     let named = target(given)?;
@@ -92,7 +104,13 @@ fn checked_target(target: v1::Target) -> Checked<Named> {
         By::MessageId(id) if id.is_empty() => return invalid("message_id", "must not be empty"),
         By::MessageId(id) => super::text("message_id", id)?,
     }
-    Ok(Named { queue: target.queue, by, revoke: target.revoke, after: target.after })
+    Ok(Named {
+        queue: target.queue,
+        by,
+        revoke: target.revoke,
+        after: target.after,
+        forget_history: target.forget_history,
+    })
 }
 
 /// Validates the queue and filter of a bulk operation or dry run.
@@ -105,6 +123,9 @@ fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
     let probes_content = probes_content(&selection);
     let mut filter = under("filter", filter(selection.filter.unwrap_or_default(), now_ms))?;
     let is_listed = !selection.handles.is_empty();
+    if is_listed && selection.forget_history && leaves_out(&filter) {
+        return invalid("forget_history", "cannot be combined with both `handles` and `filter`; remove the filter");
+    }
     if is_listed && !filter.names_a_state() {
         filter = machine::Filter { scheduled: true, ready: true, leased: true, retained: true, failed: true, ..filter };
     }
@@ -119,7 +140,14 @@ fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
             "must have a condition that excludes some messages (empty `headers` do not count); set `all` to select \
              every message in the queue",
         ),
-        _ => Ok(Selected { scope, filter, revoke: selection.revoke, dry_run: selection.dry_run, probes_content }),
+        _ => Ok(Selected {
+            scope,
+            filter,
+            revoke: selection.revoke,
+            dry_run: selection.dry_run,
+            probes_content,
+            forget_history: selection.forget_history,
+        }),
     }
 }
 
@@ -165,6 +193,7 @@ pub fn moved(request: v1::MoveMatchingRequest, now_ms: u64) -> Checked<(Selected
     if selected.revoke {
         return invalid("selection.revoke", "must not be set, because leased messages cannot be moved");
     }
+    keeps_history("selection", selected.forget_history)?;
     let to = request.to_queue;
     name("to_queue", &to)?;
     let is_source = match &selected.scope {
@@ -319,7 +348,8 @@ mod tests {
     const NOW_MS: u64 = 1_800_000_000_000;
 
     fn target_by(by: Option<By>) -> Result<Named, String> {
-        target(Some(v1::Target { queue: "q".into(), by, revoke: true, after: 0 })).map_err(|error| error.to_string())
+        target(Some(v1::Target { queue: "q".into(), by, revoke: true, after: 0, forget_history: false }))
+            .map_err(|error| error.to_string())
     }
 
     fn filtered(filter: v1::Filter) -> Result<machine::Filter, String> {
@@ -454,7 +484,13 @@ mod tests {
     fn a_retry_revokes_no_lease() {
         let selection = v1::Selection { queue: "q".into(), all: true, revoke: true, ..Default::default() };
         assert_eq!(retried(Some(selection), NOW_MS).unwrap_err().field, "selection.revoke");
-        let target = v1::Target { queue: "q".into(), by: Some(By::MessageId("m".into())), revoke: true, after: 0 };
+        let target = v1::Target {
+            queue: "q".into(),
+            by: Some(By::MessageId("m".into())),
+            revoke: true,
+            after: 0,
+            forget_history: false,
+        };
         assert_eq!(retried_target(Some(target)).unwrap_err().field, "target.revoke");
     }
 

@@ -98,7 +98,7 @@ fn as_bind(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleRequest>(bytes)?;
     let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
-    let Named { queue, by, revoke, after } = target(request.target)?;
+    let Named { queue, by, revoke, after, .. } = target(request.target)?;
     let producer = super::producer(request.producer)?;
     Ok(Some(match by {
         v1::target::By::Sequences(v1::Sequences { sequences }) => Command::Mutate(dwell_machine::Mutate {
@@ -388,7 +388,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         v1::target::By::Sequences(v1::Sequences { sequences: vec![1, 2, 300] }),
         v1::target::By::MessageId("m".to_owned()),
     ] {
-        let target = Some(v1::Target { queue: queue(), by: Some(by), revoke: true, after: 1 });
+        let target = Some(v1::Target { queue: queue(), by: Some(by), revoke: true, after: 1, forget_history: false });
         add(v1::RescheduleRequest { target, time: time(), ..Default::default() }.encode_to_vec(), as_reschedule);
     }
     let filter = v1::Filter {

@@ -84,6 +84,7 @@ class Inventory:
         all: bool = False,
         dry_run: bool = False,
         revoke: bool = False,
+        forget_history: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
         **conditions: Unpack[Filter],
     ) -> Progress:
@@ -91,13 +92,15 @@ class Inventory:
 
         With `dry_run`, the messages are only counted. The operation runs in batches and calls `on_progress` after each
         batch. On a client, it covers all queues and does not accept `all`. Check `complete` in the result, because
-        messages that cannot be changed are skipped.
+        messages that cannot be changed are skipped. `forget_history` also deletes the history of the matching jobs.
 
         Raises `InvalidArgument` if no condition is given, `NotFound` if the queue does not exist, and `OutcomeUnknown`
         if the operation is interrupted. Completed batches are not rolled back, so call this method again to process the
         remaining messages.
         """
-        return await self._mutate_matching(methods.RECALL_MATCHING, all, dry_run, revoke, on_progress, conditions)
+        return await self._mutate_matching(
+            methods.RECALL_MATCHING, all, dry_run, revoke, on_progress, conditions, forget_history=forget_history
+        )
 
     async def reschedule_matching(
         self,
@@ -150,6 +153,7 @@ class Inventory:
         revoke: bool,
         on_progress: Callable[[Progress], object] | None,
         conditions: Filter,
+        forget_history: bool = False,
         **more: Any,
     ) -> Progress:
         selection = inventory_pb2.Selection(
@@ -159,6 +163,7 @@ class Inventory:
             all=all,
             revoke=revoke,
             dry_run=dry_run,
+            forget_history=forget_history,
         )
         request = method.request(selection=selection, **more)
         last = Progress()

@@ -194,17 +194,25 @@ class Queue(Inventory):
     # Stored messages
 
     async def recall(
-        self, message: MessageRef | None = None, *, id: str | None = None, revoke: bool = False
+        self,
+        message: MessageRef | None = None,
+        *,
+        id: str | None = None,
+        revoke: bool = False,
+        forget_history: bool = False,
     ) -> Mutation:
         """Recalls (cancels) a message, or all messages with the given `id`.
 
         The result is truthy only if no handler ever received the messages, and none will. The falsy outcomes
         "retry_cancelled", "failed" and "revoked" mean that a message was removed too late for that. With `revoke`,
-        leased messages are removed too, and their consumers see `Message.cancelled`.
+        leased messages are removed too, and their consumers see `Message.cancelled`. With `forget_history`, the history
+        of the jobs is deleted in every queue that they have passed through, even if they have already finished.
 
         Raises `NotFound` if the queue does not exist.
         """
-        return await self._mutate(methods.RECALL, self._target(message, id, revoke))
+        target = self._target(message, id, revoke)
+        target.forget_history = forget_history
+        return await self._mutate(methods.RECALL, target)
 
     async def reschedule(
         self,

@@ -1,0 +1,83 @@
+"""Forgetting the history of jobs, and erasing it from a node's files."""
+
+import json
+import secrets
+import time
+
+import pytest
+
+from support.node import Node
+
+WEEK_MS = 7 * 24 * 3_600_000
+
+
+@pytest.fixture
+def node(tmp_path):
+    with Node(tmp_path, users=True, archive_url=f"file://{tmp_path / 'archive'}") as node:
+        node.wait_until_ready()
+        node.cli("queue", "declare", "dead")
+        node.cli("queue", "declare", "jobs", "--dead-letter-routing-key", "dead")
+        yield node
+
+
+def dead_letter(node, **message):
+    """Fails a new job, and returns the text that is in its error and its stack trace."""
+    marker = secrets.token_urlsafe(48)
+    node.api.publish("jobs", **message)
+    failure = {"reject": True, "error": marker, "stack_trace": marker}
+    node.api.post("/queues/jobs/nack", {"leases": [node.api.receive("jobs")[0]["lease"]], **failure})
+    return marker
+
+
+def is_on_disk(node, marker):
+    files = [path for path in (node.directory / "data").rglob("*") if path.is_file()]
+    return any(marker[16:48].encode() in path.read_bytes() for path in files)
+
+
+def events(node, id):
+    return [event for queue in ["jobs", "dead"] for event in node.api.get(f"/queues/{queue}/history", id=id)["events"]]
+
+
+def test_a_recall_forgets_the_history_in_every_queue_and_an_erasure_names_what_remains(node):
+    markers = {id: dead_letter(node, id=id, headers={"job": id}) for id in ["by-id", "by-filter", "finished", "kept"]}
+    for id in ["finished", "kept"]:
+        node.api.post("/queues/dead/recall", {"id": id})
+    for id in ["by-id", "finished"]:
+        node.api.post("/queues/dead/recall", {"id": id, "forget_history": True})
+    node.cli("recall", "dead", "--header", "job=by-filter", "--forget-history", "--dry-run")
+    assert events(node, "by-filter")
+    node.cli("recall", "dead", "--all", "--forget-history")
+    assert [id for id in markers if events(node, id)] == ["kept"]
+
+    erased, rest = map(json.loads, node.cli("cluster", "erase", "--json").splitlines())
+    assert erased["outcome"] == "erased"
+    assert [id for id, marker in markers.items() if is_on_disk(node, marker)] == ["kept"]
+    assert [it["place"] for it in rest["remaining"]] == ["archive", "backups", "history"]
+    assert WEEK_MS < rest["archived_until_ms"] - time.time() * 1000 < 2 * WEEK_MS
+
+
+def test_a_job_without_an_id_is_followed_out_of_a_queue_without_history(node):
+    node.api.patch("/queues/dead", {"history": {"disabled": True}})
+    dead_letter(node)
+    [job] = node.api.get("/queues/jobs/finished")["jobs"]
+    assert job["last_error"]
+    assert node.api.post("/queues/dead/bulk/recall", {"all": True, "forget_history": True})["mutated"] == 1
+    assert not node.api.get("/queues/jobs/finished")["jobs"]
+
+
+def test_forgetting_needs_the_recall_permission_on_every_queue_of_the_job(node):
+    marker = dead_letter(node, id="a")
+    user = node.client(node.add_user(recall="dead"))
+    user.fails(403, "permission_denied", "POST", "/queues/dead/recall", {"id": "a", "forget_history": True})
+    user.fails(403, "permission_denied", "POST", "/queues/dead/bulk/recall", {"all": True, "forget_history": True})
+    assert marker in json.dumps(events(node, "a"))
+    assert node.api.counts("dead") == {"ready": 1}
+    # The first attempts have not removed the link to the other queue.
+    node.api.post("/queues/dead/recall", {"id": "a", "forget_history": True})
+    assert not events(node, "a")
+
+
+def test_only_a_recall_of_exactly_the_selected_jobs_can_forget(node):
+    node.api.fails(400, "invalid_argument", "POST", "/queues/dead/expire", {"id": "a", "forget_history": True})
+    body = {"handles": [{"queue": "dead", "sequence": 1}], "filter": {"id": "a"}, "forget_history": True}
+    node.api.fails(400, "invalid_argument", "POST", "/bulk/recall", body)
