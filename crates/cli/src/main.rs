@@ -8,6 +8,9 @@
 //! - `commands`: the subcommands, each with its own options.
 //! - `cli`, `help`, `shell_completion`: the complete command line.
 
+// These macros would bypass the escaping in `output`.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
 mod time;
 mod output;
 mod process;

@@ -1,11 +1,14 @@
 //! Table and JSON output. Printing to a closed pipe returns an error instead of panicking.
+//!
+//! All output is [escaped](escape). The cells of tables and rows cannot contain line breaks either.
 
+pub mod escape;
 pub mod render;
 
 use std::io::{ErrorKind, Write};
 
 use clap::ValueEnum;
-use comfy_table::{Table, presets};
+use comfy_table::presets;
 use dwell_admin::Report;
 pub use dwell_admin::plural;
 use serde_json::{Value, json};
@@ -51,9 +54,14 @@ pub(crate) use {add_fields, json_fields};
 /// Prints a line.
 pub fn line(text: impl std::fmt::Display) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
-    writeln!(out, "{text}")?;
+    writeln!(out, "{}", escape::text(&text.to_string()))?;
     out.flush()?;
     Ok(())
+}
+
+/// Prints a line to standard error. A failure is ignored, because it could not be reported.
+pub fn error_line(text: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stderr(), "{}", escape::text(&text.to_string()));
 }
 
 /// Prints `text` or `value`, depending on the format.
@@ -67,22 +75,22 @@ pub fn print(format: OutputFormat, text: impl std::fmt::Display, value: Value) -
 /// Prints the result of a `declare` command, including any warnings from the server.
 pub fn print_declared(format: OutputFormat, text: &str, mut value: Value, warnings: &[String]) -> anyhow::Result<()> {
     value["warnings"] = json!(warnings);
-    let warnings: String = warnings.iter().map(|warning| format!("\nwarning: {warning}")).collect();
+    let warnings: String = warnings.iter().map(|warning| format!("\nwarning: {}", escape::value(warning))).collect();
     print(format, format!("{text}{warnings}"), value)
 }
 
 /// Prints a notice to standard error.
 pub fn notice(format: OutputFormat, text: &str) {
     match format {
-        OutputFormat::Table => eprintln!("{text}"),
-        OutputFormat::Json => eprintln!("{}", json!({ "note": text })),
+        OutputFormat::Table => error_line(text),
+        OutputFormat::Json => error_line(json!({ "note": text })),
     }
 }
 
 /// Prints name-value pairs in two aligned columns.
 pub fn rows(rows: &[(impl AsRef<str>, String)]) -> anyhow::Result<()> {
     let width = rows.iter().map(|(name, _)| name.as_ref().len()).max().unwrap_or(0);
-    rows.iter().try_for_each(|(name, value)| line(format!("{:<width$}  {value}", name.as_ref())))
+    rows.iter().try_for_each(|(name, value)| line(escape::value(&format!("{:<width$}  {value}", name.as_ref()))))
 }
 
 /// Prints one object, as labeled rows or as JSON.
@@ -128,17 +136,41 @@ pub fn is_closed(error: &anyhow::Error) -> bool {
     error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == ErrorKind::BrokenPipe)
 }
 
+/// A table whose cells are escaped.
+pub struct Table(comfy_table::Table);
+
+impl Table {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn add_row(&mut self, cells: impl IntoIterator<Item: AsRef<str>>) -> &mut Table {
+        self.0.add_row(cells.into_iter().map(|cell| escape::value(cell.as_ref()).into_owned()));
+        self
+    }
+
+    pub fn add_rows(&mut self, rows: impl IntoIterator<Item: IntoIterator<Item: AsRef<str>>>) -> &mut Table {
+        rows.into_iter().fold(self, |table, row| table.add_row(row))
+    }
+}
+
+impl std::fmt::Display for Table {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let rows: Vec<_> = self.0.lines().map(|row| row.trim_end().to_owned()).collect();
+        formatter.write_str(&rows.join("\n"))
+    }
+}
+
 /// Creates a borderless table with uppercase column headings.
 pub fn table(titles: &[&str]) -> Table {
-    let mut table = Table::new();
+    let mut table = comfy_table::Table::new();
     table.load_preset(presets::NOTHING).set_header(titles.iter().map(|title| title.to_uppercase()));
-    table
+    Table(table)
 }
 
 /// Prints a table without trailing whitespace.
 pub fn print_table(table: &Table) -> anyhow::Result<()> {
-    let text: Vec<_> = table.lines().map(|row| row.trim_end().to_owned()).collect();
-    line(text.join("\n"))
+    line(table)
 }
 
 /// Formats a size in the largest binary unit that fits, such as `1.5 KiB`.
@@ -153,7 +185,7 @@ pub fn bytes_text(bytes: u64) -> String {
 /// Formats a message body as one line of escaped text. Shows only the size if the body is not valid UTF-8.
 pub fn body_text(body: &[u8]) -> String {
     match std::str::from_utf8(body) {
-        Ok(text) => text.escape_debug().to_string().replace("\\\"", "\"").replace("\\'", "'"),
+        Ok(text) => escape::value(&text.replace('\\', "\\\\")).into_owned(),
         Err(_) => format!("<{}>", plural(body.len(), "byte")),
     }
 }
@@ -172,6 +204,11 @@ mod tests {
     fn a_body_takes_one_line() {
         assert_eq!(body_text(b"say \"hi\"\nthere"), "say \"hi\"\\nthere");
         assert_eq!(body_text(&[0xff, 0xfe]), "<2 bytes>");
+    }
+
+    #[test]
+    fn a_cell_takes_one_line() {
+        assert_eq!(table(&["id"]).add_row(["a\nb\u{1b}"]).to_string(), " ID\n a\\nb\\u001b");
     }
 
     #[test]

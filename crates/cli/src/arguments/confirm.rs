@@ -5,6 +5,8 @@ use std::io::{BufRead, IsTerminal as _, Write, stderr, stdin};
 use anyhow::ensure;
 use clap::Args;
 
+use crate::output::escape;
+
 /// The option that every destructive command has.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct ConfirmArguments {
@@ -26,7 +28,7 @@ impl ConfirmArguments {
 }
 
 fn prompt(loss: &str, mut input: impl BufRead, mut output: impl Write) -> anyhow::Result<()> {
-    write!(output, "{loss}\nContinue? [y/N] ")?;
+    write!(output, "{}\nContinue? [y/N] ", escape::text(loss))?;
     let mut answer = String::new();
     input.read_line(&mut answer)?;
     ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "cancelled; nothing was changed");

@@ -50,7 +50,7 @@ async fn execute(driver: DwellDriver, spec: LoadSpec) -> anyhow::Result<LoadRepo
 
 async fn stop_when_interrupted(run: Arc<Run>) {
     if tokio::signal::ctrl_c().await.is_ok() {
-        eprintln!("stopping; waiting for confirmed messages to arrive");
+        output::error_line("stopping; waiting for confirmed messages to arrive");
         run.stop();
     }
 }
@@ -62,7 +62,7 @@ async fn show_progress(run: Arc<Run>) {
     for second in 1.. {
         tick.tick().await;
         let now = run.progress();
-        eprintln!(
+        output::error_line(format!(
             "{second:>4} s  confirmed {:>9} ({:>7}/s)  received {:>9} ({:>7}/s)  pending {:>8}  max gap {:>5} ms",
             now.confirmed,
             now.confirmed - before.confirmed,
@@ -70,7 +70,7 @@ async fn show_progress(run: Arc<Run>) {
             now.received - before.received,
             now.outstanding,
             now.longest_confirm_gap.as_millis(),
-        );
+        ));
         before = now;
     }
 }

@@ -107,7 +107,7 @@ fn with_id(
         })
 }
 
-fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comfy_table::Table {
+fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> output::Table {
     let mut titles = vec!["sequence", "state", "due at", "leased until", "priority", "attempt", "message id"];
     titles.extend(["failures", "bytes"]);
     if headers {
@@ -207,7 +207,7 @@ mod tests {
             body_bytes: 5,
             ..Default::default()
         };
-        let table = browse_table(&[stored.clone(), stored.clone()], false, false);
+        let table = browse_table(&[stored.clone(), stored.clone()], false, false).to_string();
         assert_eq!(table.lines().count(), 3);
         let header = table.lines().next().unwrap();
         assert!(header.contains("SEQUENCE") && !header.contains("BODY") && !header.contains("HEADERS"), "{header}");

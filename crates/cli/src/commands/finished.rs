@@ -54,7 +54,7 @@ impl Listed<6> for FinishedJob {
 
     fn row(&self) -> [String; 6] {
         let ending = self.ending.clone().unwrap_or_default();
-        let user = if ending.user.is_empty() { String::new() } else { format!(" by {}", ending.user.escape_debug()) };
+        let user = if ending.user.is_empty() { String::new() } else { format!(" by {}", ending.user) };
         let disposition = disposition_text(&ending).map(|text| format!(", {text}")).unwrap_or_default();
         [
             format_time_ms(ending.at_ms),

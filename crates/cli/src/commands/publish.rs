@@ -159,7 +159,7 @@ impl Run<'_> {
 
     async fn lines(&mut self) -> anyhow::Result<()> {
         if std::io::stdin().is_terminal() {
-            eprintln!("Enter one message per line. Press Ctrl-D to finish.");
+            output::error_line("Enter one message per line. Press Ctrl-D to finish.");
         }
         let mut count = 0_u64;
         let mut lines = BufReader::new(tokio::io::stdin()).lines();

@@ -42,12 +42,12 @@ pub async fn import(_: &GlobalArguments, _: ImportArguments) -> anyhow::Result<(
 pub async fn export(global: &GlobalArguments, arguments: ExportArguments) -> anyhow::Result<()> {
     use dwell_transfer::{ExportError, Exported, export_messages};
 
-    use crate::output::{notice, plural};
+    use crate::output::{escape, notice, plural};
 
     let ExportArguments { queue, states, conditions, read } = arguments;
     let (client, filter) = (read.client(global)?, conditions.filter(global.zone())?);
     let Exported { written, unselected, superseded, expiring } =
-        match export_messages(&client, &queue, &states, &filter, std::io::stdout()).await {
+        match export_messages(&client, &queue, &states, &filter, escape::Lines::new(std::io::stdout())).await {
             Err(ExportError::Cluster(error)) => return Err(error.into()),
             Err(ExportError::Output(error)) => return Err(error.into()),
             result => result?,

@@ -11,15 +11,15 @@ use super::received::Received;
 use super::suggestions;
 use super::unconfirmed::Unconfirmed;
 use crate::arguments::GlobalArguments;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, error_line, escape};
 
 /// Prints an error to standard error, with suggestions and a hint.
 pub async fn print_error(global: &GlobalArguments, error: &anyhow::Error) {
     let similar = suggestions::names(global, error).await;
     let hint = hint::next_step(error);
     match global.output {
-        OutputFormat::Json => eprintln!("{}", to_json(error, &similar, hint)),
-        OutputFormat::Table => eprintln!("{}", to_text(error, &similar, hint)),
+        OutputFormat::Json => error_line(to_json(error, &similar, hint)),
+        OutputFormat::Table => error_line(to_text(error, &similar, hint)),
     }
 }
 
@@ -29,7 +29,7 @@ pub fn print_usage_error(error: &clap::Error) -> u8 {
     if is_error && wants_json(std::env::args()) {
         let text = error.to_string();
         let text = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
-        eprintln!("{}", json!({ "error": text, "kind": "usage" }));
+        error_line(json!({ "error": text, "kind": "usage" }));
     } else {
         // Ignore write errors, such as a closed pipe.
         let _ = error.print();
@@ -59,7 +59,9 @@ fn command_line() -> Vec<String> {
 fn describe(error: &anyhow::Error, words: &[String]) -> String {
     let texts = error.chain().map(|cause| {
         let failure = cause.downcast_ref().and_then(Error::failure);
-        failure.and_then(|failure| flags::reworded(failure, words)).unwrap_or_else(|| cause.to_string())
+        let text = failure.and_then(|failure| flags::reworded(failure, words)).unwrap_or_else(|| cause.to_string());
+        // The server's messages are single lines, but they can quote a client.
+        if failure.is_some() { escape::value(&text).into_owned() } else { text }
     });
     let join =
         |text: String, cause| if text.ends_with(&format!(": {cause}")) { text } else { format!("{text}: {cause}") };

@@ -1,9 +1,9 @@
 //! Structured logging to standard error.
 
-use std::io::IsTerminal as _;
-
 use clap::ValueEnum;
 use tracing_subscriber::EnvFilter;
+
+use crate::output::escape;
 
 /// The default log filter for a node. It suppresses openraft's warnings, because openraft warns about an unreachable
 /// member on every heartbeat (16 times per second). Dwell logs its own message once instead.
@@ -31,8 +31,13 @@ pub fn start(format: LogFormat, default_levels: &str) {
     {
         filter = filter.add_directive(directive);
     }
-    let colors = std::io::stderr().is_terminal();
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colors);
+    // The writer could not tell the log's colors from a client's. The library's own escapes would make the JSON of an
+    // audit record invalid.
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(|| escape::Events(std::io::stderr()))
+        .with_ansi(false)
+        .with_ansi_sanitization(false);
     // This fails only if logging is already initialized, which happens in tests.
     let _ = match format {
         LogFormat::Text => builder.try_init(),

@@ -40,7 +40,7 @@ impl Listed<6> for ClientConnection {
             self.node_id.to_string(),
             self.address.clone(),
             value_name(self.protocol()).to_owned(),
-            self.user.escape_debug().to_string(),
+            self.user.clone(),
             self.namespace.clone(),
             format_time_ms(self.connected_at_ms),
         ]

@@ -5,7 +5,6 @@ mod quorum;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use comfy_table::Table;
 use dwell_client::{ArchiveStatus, ClusterStatus, DiskSpace, Error};
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -205,7 +204,7 @@ fn to_json(id: u64, node: &Node) -> Value {
 }
 
 /// Returns the disk usage, one row per node.
-fn disk_table<'a>(nodes: impl Iterator<Item = (u64, &'a DiskSpace)>) -> Table {
+fn disk_table<'a>(nodes: impl Iterator<Item = (u64, &'a DiskSpace)>) -> output::Table {
     let mut table = output::table(&["node", "disk free", "log", "state", "snapshot overhead", "quarantined"]);
     for (id, disk) in nodes {
         let DiskSpace { free_bytes, log_bytes, state_bytes, snapshot_bytes, quarantined_bytes } = *disk;

@@ -47,7 +47,7 @@ impl Listed<7> for QueueConsumer {
 
     fn row(&self) -> [String; 7] {
         [
-            self.worker.escape_debug().to_string(),
+            self.worker.clone(),
             self.address.clone(),
             self.user.clone(),
             value_name(self.state()).to_owned(),
