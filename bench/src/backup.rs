@@ -107,7 +107,7 @@ impl Bench<'_> {
         let back_up = async |node: &str| {
             let proxy = Proxy::start(self.s3.address()).await?;
             let mut command = Command::new(self.dwell);
-            command.args(["backup", "create", "--to", &url("backups"), "--node", node]);
+            command.args(["backup", "create", "--allow-unencrypted", "--to", &url("backups"), "--node", node]);
             command.args(["--server", &fixture.cluster.client_addresses().join(",")]);
             let seconds = time(command.envs(environment(proxy.address())))?;
             anyhow::Ok((proxy.uploaded_bytes(), seconds))
@@ -123,6 +123,7 @@ impl Bench<'_> {
     async fn start(&self, archive: Option<String>) -> anyhow::Result<Fixture> {
         let mut environment = environment(self.s3.address());
         environment.extend(archive.clone().map(|url| ("DWELL_ARCHIVE_URL", url)));
+        environment.push(("DWELL_ARCHIVE_ALLOW_UNENCRYPTED", "true".to_owned()));
         let fixture = Fixture::start_with(self.dwell, 3, Leaders::Chosen, &environment).await?;
         fixture.client.declare_queue(QUEUE, QueueSettings::default()).await?;
         if archive.is_some() {

@@ -55,6 +55,12 @@ impl FromStr for Location {
 fn parse(text: &str) -> std::result::Result<Kind, &'static str> {
     const EXPECTED: &str = "expected s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH, file:///PATH or a \
         directory (start with `./` if its name contains a colon)";
+    if text == "-" {
+        return Err("`-` is not supported, because a repository cannot be piped; use a directory or a URL");
+    }
+    if text.starts_with('~') {
+        return Err("`~` is not expanded here; use an absolute path");
+    }
     // A mistyped URL such as `s3:/bucket` must not become a local directory.
     if !text.is_empty() && !text.split('/').next().is_some_and(|first| first.contains(':')) {
         return Ok(Kind::Directory(text.into()));
@@ -84,6 +90,11 @@ impl fmt::Display for Location {
 }
 
 impl Location {
+    /// Returns whether the repository is in an object store, where file permissions do not protect it.
+    pub fn is_bucket(&self) -> bool {
+        matches!(self.kind, Kind::Bucket { .. })
+    }
+
     /// Returns the URL or path of an object.
     pub(crate) fn url(&self, name: &str) -> String {
         format!("{}/{name}", self.text.trim_end_matches('/'))
@@ -237,6 +248,14 @@ mod tests {
         for text in ["", "s3:/b", "s3:b", "s3://", "https://b/p", "file://a/b", "s3://u:secret@b", "az://b?sig=secret"]
         {
             assert!(!text.parse::<Location>().unwrap_err().to_string().contains("secret"));
+        }
+    }
+
+    #[test]
+    fn a_standard_stream_or_an_unexpanded_home_never_becomes_a_directory() {
+        for text in ["-", "~", "~/backups", "~ada/backups"] {
+            assert!(parse(text).is_err(), "{text}");
+            assert!(matches!(parse(&format!("./{text}")), Ok(Kind::Directory(_))), "{text}");
         }
     }
 

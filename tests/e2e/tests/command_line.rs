@@ -43,6 +43,17 @@ async fn cluster() -> (TestCluster, Client, Shell) {
     (cluster, client, Shell { servers })
 }
 
+#[test]
+fn a_backup_is_refused_for_a_standard_stream_and_for_a_bucket_without_a_key() {
+    let directory = tempfile::tempdir().unwrap();
+    for (to, remedy) in [("-", "use a directory"), ("az://container/dwell", "--allow-unencrypted")] {
+        let mut command = command(&["127.0.0.1:1".to_owned()], &format!("backup create --to {to}"));
+        let (code, _, error) = decode_output(command.current_dir(directory.path()).output().unwrap());
+        assert!(code == Some(1) && error.contains(remedy), "{code:?} {error}");
+    }
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_operations_set_the_exit_status() {
     let (_cluster, client, shell) = cluster().await;

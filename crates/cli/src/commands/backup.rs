@@ -46,6 +46,9 @@ enum BackupCommand {
         /// Node to copy from, if it hosts a replica of the namespace [default: a follower]
         #[arg(long, value_name = "ID")]
         node: Option<u64>,
+        /// Write to a bucket without --key-file, so that anyone who can read it gets the messages and password hashes
+        #[arg(long)]
+        allow_unencrypted: bool,
     },
     /// List a repository's backups and the periods that its archive covers (needs no cluster)
     #[command(visible_alias = "ls")]
@@ -94,8 +97,13 @@ struct RepositoryArgument {
 pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow::Result<()> {
     let (format, key_file) = (global.output, arguments.key_file.as_deref());
     match arguments.command {
-        BackupCommand::Create { to, node } => {
+        BackupCommand::Create { to, node, allow_unencrypted } => {
             let to: Location = to.parse()?;
+            anyhow::ensure!(
+                !to.is_bucket() || key_file.is_some() || allow_unencrypted,
+                "a backup in {to} would expose messages, password hashes and signing secrets to anyone who can read \
+                 the bucket; encrypt it with --key-file, or pass --allow-unencrypted"
+            );
             let created = create(global, &to, key_file.map(Key::read).transpose()?, node).await;
             show_created(format, &created.with_context(|| format!("cannot create a backup in {to}"))?)
         }

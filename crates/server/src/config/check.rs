@@ -95,6 +95,13 @@ impl Config {
     fn check_archive(&self, problems: &mut Vec<Problem>) {
         match self.archive_url.as_deref().map(str::parse::<dwell_backup::Location>) {
             Some(Err(error)) => problems.push(Problem::new("archive_url", format!("is invalid: {error}"))),
+            Some(Ok(url)) if url.is_bucket() && self.archive_key_file.is_none() && !self.archive_allow_unencrypted => {
+                let problem = format!(
+                    "{url} would expose messages, password hashes and signing secrets to anyone who can read the \
+                     bucket; set `archive_key_file`, or set `archive_allow_unencrypted`"
+                );
+                problems.push(Problem::new("archive_url", problem));
+            }
             None if self.archive_key_file.is_some() => {
                 problems.push(Problem::new("archive_key_file", "requires `archive_url`"));
             }

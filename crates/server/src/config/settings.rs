@@ -147,6 +147,9 @@ settings! {
     archive_url: Option<String> = None, example = r#""s3://backups/dwell""#;
     /// The file with the key that encrypts the archive: at least 32 random bytes. A restore needs the same key.
     archive_key_file: Option<PathBuf> = None, example = r#""/etc/dwell/archive.key""#;
+    /// Whether `archive_url` may be a bucket without `archive_key_file`. Anyone who can read that bucket gets the
+    /// messages, password hashes and signing secrets. By default, a node with such a configuration refuses to start.
+    archive_allow_unencrypted: bool = false;
     /// The interval between uploads to the archive. The recovery point is up to three intervals old.
     archive_interval_ms: u64 = 2000, limits = 100..=HOUR_MS;
     /// How far back the archive can restore. Data that is needed only for earlier times is deleted.

@@ -47,6 +47,18 @@ fn a_url_is_not_accepted_as_a_path() {
 }
 
 #[test]
+fn an_archive_in_a_bucket_requires_a_key_unless_unencrypted_is_allowed() {
+    let archive = |url: &str| Config { archive_url: Some(url.into()), ..Config::default() };
+    for url in ["s3://bucket/dwell", "gs://bucket", "az://container/dwell"] {
+        assert!(matches!(&archive(url).problems()[..], [problem] if problem.field == "archive_url"), "{url}");
+        assert_eq!(Config { archive_key_file: Some("key".into()), ..archive(url) }.problems(), []);
+        assert_eq!(Config { archive_allow_unencrypted: true, ..archive(url) }.problems(), []);
+    }
+    assert_eq!(archive("/archive").problems(), []);
+    assert_eq!(archive("-").problems().len(), 1);
+}
+
+#[test]
 fn the_cluster_id_file_must_be_outside_the_data_directory() {
     let problems = |file: &str| Config { cluster_id_file: Some(file.into()), ..Config::default() }.problems().len();
     assert_eq!((problems("dwell-data/id"), problems("dwell-data.id")), (1, 0));

@@ -82,6 +82,7 @@ async fn start_archiving(
     let address = SocketAddr::from((Network::clients_address(sandbox.abilities()), free_ports(1)?[0]));
     let mut environment = environment(address);
     environment.push(("DWELL_ARCHIVE_URL", url(ARCHIVE)));
+    environment.push(("DWELL_ARCHIVE_ALLOW_UNENCRYPTED", "true".to_owned()));
     let requirements = Requirements { environment, ..Requirements::default() };
     let recorder = Recorder::new(tokio::time::Instant::now());
     let cluster = start(common, &common.directory, seed, requirements, &recorder, sandbox).await?;
