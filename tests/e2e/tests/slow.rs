@@ -27,6 +27,7 @@ mod memory;
 mod namespace_commands;
 mod namespace_recovery;
 mod node_authentication;
+mod object_stores;
 mod operating_system;
 mod outbox;
 mod peer_trust;

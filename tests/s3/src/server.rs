@@ -10,14 +10,16 @@ use dwell_local_cluster::free_ports;
 use reqwest::{Client, Method};
 use tempfile::TempDir;
 
-const BUCKET: &str = "dwell";
-const CREDENTIALS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "dwell"), ("AWS_SECRET_ACCESS_KEY", "dwell-test-secret")];
+pub(crate) const BUCKET: &str = "dwell";
+pub(crate) const ACCOUNT: &str = "dwell";
+pub(crate) const SECRET: &str = "dwell-test-secret";
+const CREDENTIALS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", ACCOUNT), ("AWS_SECRET_ACCESS_KEY", SECRET)];
 const ARGUMENTS: &str = "-logtostderr server -dir=. -ip=127.0.0.1 -master.peers=none -master.telemetry=false \
     -volume.max=100 -volume.minFreeSpace=0 -filer.localSocket=filer.sock -s3 -s3.localSocket=s3.sock -s3.port.iceberg=0";
 /// The services of the process. Each has an HTTP port and a gRPC port.
 const SERVICES: [&str; 4] = ["s3", "master", "filer", "volume"];
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the URL of `path` in the bucket.
 pub fn url(path: &str) -> String {
@@ -29,6 +31,12 @@ pub fn environment(address: SocketAddr) -> Vec<(&'static str, String)> {
     let mut variables = vec![("AWS_ENDPOINT_URL", format!("http://{address}")), ("AWS_REGION", "us-east-1".to_owned())];
     variables.extend(CREDENTIALS.map(|(name, value)| (name, value.to_owned())));
     variables
+}
+
+pub(crate) fn http_client() -> reqwest::Result<Client> {
+    // `reqwest` needs a provider even without TLS. This fails only if there already is one.
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    Client::builder().no_proxy().build()
 }
 
 /// An S3 server on the loopback interface that checks signatures. Dropping it kills the process and deletes its data.
@@ -46,9 +54,7 @@ pub struct S3Server {
 impl S3Server {
     /// Starts the server and waits until its bucket accepts writes, which takes about 15 seconds.
     pub async fn start() -> anyhow::Result<S3Server> {
-        // `reqwest` needs a provider even without TLS. This fails only if there already is one.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-        let http = Client::builder().no_proxy().build()?;
+        let http = http_client()?;
         let directory = TempDir::with_prefix("dwell-s3-")?;
         let log = directory.path().join("server.log");
         let (ports, grpc_ports) = (free_ports(SERVICES.len())?, free_ports(SERVICES.len())?);
