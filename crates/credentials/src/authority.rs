@@ -1,12 +1,24 @@
 //! A certificate authority and the certificates that it issues.
 //!
-//! By default, the certificates do not expire in practice, because nothing renews them. They have the key usages and
-//! key identifiers that strict verifiers require, such as Python 3.13 and `openssl verify -x509_strict`.
+//! The certificates have the key usages and key identifiers that strict verifiers require, such as Python 3.13 and
+//! `openssl verify -x509_strict`.
+
+use std::time::{Duration, SystemTime};
 
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, Error, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// The lifetime of a generated CA.
+const AUTHORITY_LIFETIME: Duration = DAY.saturating_mul(3650);
+/// The lifetime of a generated certificate.
+pub const CERTIFICATE_LIFETIME: Duration = DAY.saturating_mul(365);
+/// The remaining lifetime at which a certificate is due for renewal. A node starts to warn only later.
+pub const RENEW_BEFORE: Duration = DAY.saturating_mul(90);
+/// How long before its creation a certificate is valid, because the clock of a verifier may be behind.
+const BACKDATING: Duration = DAY;
 
 /// A certificate and its private key, in PEM format. It does not implement `Debug`, to keep the key out of logs.
 #[derive(Clone)]
@@ -24,9 +36,9 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Generates a self-signed CA.
+    /// Generates a self-signed CA that is valid for ten years.
     pub fn generate(common_name: &str) -> Result<Authority, Error> {
-        let mut parameters = named(common_name, Vec::new())?;
+        let mut parameters = parameters(common_name, Vec::new(), SystemTime::now() + AUTHORITY_LIFETIME)?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
@@ -47,20 +59,13 @@ impl Authority {
     }
 
     /// Issues a server and client certificate for `hosts`, which are DNS names or IP addresses.
-    pub fn issue_node(&self, common_name: &str, hosts: Vec<String>) -> Result<Identity, Error> {
-        self.issue(named(common_name, hosts)?, vec![ServerAuth, ClientAuth])
-    }
-
-    /// Issues a certificate like [`Authority::issue_node`] that expires on the last day of `last_year`.
-    pub fn issue_node_until(&self, common_name: &str, hosts: Vec<String>, last_year: i32) -> Result<Identity, Error> {
-        let mut parameters = named(common_name, hosts)?;
-        parameters.not_after = rcgen::date_time_ymd(last_year, 12, 31);
-        self.issue(parameters, vec![ServerAuth, ClientAuth])
+    pub fn issue_node(&self, common_name: &str, hosts: Vec<String>, expiry: SystemTime) -> Result<Identity, Error> {
+        self.issue(parameters(common_name, hosts, expiry)?, vec![ServerAuth, ClientAuth])
     }
 
     /// Issues a client certificate for `user`. It names no host, so it cannot identify a node.
-    pub fn issue_client(&self, user: &str) -> Result<Identity, Error> {
-        self.issue(named(user, Vec::new())?, vec![ClientAuth])
+    pub fn issue_client(&self, user: &str, expiry: SystemTime) -> Result<Identity, Error> {
+        self.issue(parameters(user, Vec::new(), expiry)?, vec![ClientAuth])
     }
 
     fn issue(
@@ -77,8 +82,13 @@ impl Authority {
     }
 }
 
-fn named(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, Error> {
+fn parameters(common_name: &str, hosts: Vec<String>, expiry: SystemTime) -> Result<CertificateParams, Error> {
+    let date = |time: SystemTime| {
+        rcgen::date_time_ymd(1970, 1, 1) + time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
+    };
     let mut parameters = CertificateParams::new(hosts)?;
+    parameters.not_before = date(SystemTime::now().min(expiry)) - BACKDATING;
+    parameters.not_after = date(expiry);
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, common_name);
     Ok(parameters)

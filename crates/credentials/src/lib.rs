@@ -6,5 +6,5 @@ mod password;
 mod authority;
 pub mod local;
 
-pub use authority::{Authority, Identity};
+pub use authority::{Authority, CERTIFICATE_LIFETIME, Identity, RENEW_BEFORE};
 pub use password::generate_password;

@@ -4,10 +4,11 @@ use std::ffi::OsString;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::Context as _;
 
-use crate::authority::Authority;
+use crate::authority::{Authority, CERTIFICATE_LIFETIME, RENEW_BEFORE};
 use crate::password::generate_password;
 
 /// The host names and addresses that the node certificate is valid for.
@@ -27,7 +28,8 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Returns the certificates in `directory`, generating them if needed. The CA key is discarded after use.
+    /// Returns the certificates in `directory`, generating them if they are missing or due for renewal. The CA key is
+    /// discarded after use, so a renewal also replaces the CA.
     pub fn load_or_create(directory: &Path) -> anyhow::Result<Certificates> {
         let directory = directory.join("tls");
         let files = Certificates {
@@ -35,12 +37,14 @@ impl Certificates {
             certificate: directory.join("cert.pem"),
             key: directory.join("key.pem"),
         };
-        // The CA certificate is written last, so its presence means that all the files have been generated.
-        if files.authority.exists() {
+        // The CA certificate is written last, so it is recent only if all the files have been generated.
+        let written_at = files.authority.metadata().and_then(|metadata| metadata.modified());
+        let now = SystemTime::now();
+        if written_at.is_ok_and(|written_at| now + RENEW_BEFORE < written_at + CERTIFICATE_LIFETIME) {
             return Ok(files);
         }
         let authority = Authority::generate("dwell dev authority")?;
-        let node = authority.issue_node("dwell dev", HOSTS.map(str::to_owned).into())?;
+        let node = authority.issue_node("dwell dev", HOSTS.map(str::to_owned).into(), now + CERTIFICATE_LIFETIME)?;
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         write_private(&files.key, &node.key)?;
         write_private(&files.certificate, &node.certificate)?;
@@ -120,5 +124,19 @@ mod tests {
         // Check that a client can load the generated TLS files.
         let files = TlsFiles { authority: Some(made.authority), identity: Some((made.certificate, made.key)) };
         Tls::open(files).unwrap();
+    }
+
+    #[test]
+    fn certificates_expire_and_are_renewed_before_they_do() {
+        let directory = tempfile::tempdir().unwrap();
+        let made = Certificates::load_or_create(directory.path()).unwrap();
+        let tls = Tls::open(TlsFiles { authority: None, identity: Some((made.certificate, made.key)) }).unwrap();
+        let latest = (SystemTime::now() + CERTIFICATE_LIFETIME).duration_since(SystemTime::UNIX_EPOCH).unwrap();
+        assert!(tls.expires_at_unix().unwrap().unsigned_abs() <= latest.as_secs());
+
+        let due = SystemTime::now() + RENEW_BEFORE - CERTIFICATE_LIFETIME;
+        std::fs::File::open(made.authority).unwrap().set_modified(due).unwrap();
+        Certificates::load_or_create(directory.path()).unwrap();
+        assert!(tls.reload().unwrap());
     }
 }

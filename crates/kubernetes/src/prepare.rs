@@ -47,7 +47,7 @@ pub struct Release {
 }
 
 impl Release {
-    /// Validates the release, creates its missing Secrets and expands its volumes. Changes nothing if a check fails.
+    /// Validates the release, creates or renews its Secrets and expands its volumes. Changes nothing if a check fails.
     ///
     /// Do not enable logging in a process that calls this, because the logs of `kube` may contain Secrets.
     pub async fn prepare(&self, report: &dyn Report) -> anyhow::Result<()> {
@@ -76,8 +76,12 @@ impl Release {
             change.dry_run(&client).await?;
         }
 
+        let reconciled = secrets::reconcile(&client, &self.secrets).await?;
+        if let Some(warning) = &reconciled.warning {
+            report.notice(warning);
+        }
         let report = |text: String| report.result(&text, json!({ "outcome": text }));
-        for secret in secrets::reconcile(&client, &self.secrets).await? {
+        for secret in reconciled.written {
             report(format!("wrote Secret {secret}"))?;
         }
         if let Some(change) = &template_change {

@@ -31,6 +31,7 @@ pub struct Tls {
     client_auth: Arc<ClientAuth>,
     /// The name to verify server certificates against, instead of the dialed host.
     server_name: Option<String>,
+    reloads_on_connect: bool,
     acceptor: Acceptor,
 }
 
@@ -60,13 +61,24 @@ impl Tls {
             limiter: ConnectionLimiter::default(),
             is_http1: false,
         };
-        Ok(Tls { files: Arc::new(files), client_auth: Arc::new(client_auth), server_name: None, acceptor })
+        Ok(Tls {
+            files: Arc::new(files),
+            client_auth: Arc::new(client_auth),
+            server_name: None,
+            reloads_on_connect: false,
+            acceptor,
+        })
     }
 
     /// Verifies server certificates against `name` instead of the dialed host. Use this when connecting indirectly, for
     /// example through a tunnel.
     pub fn with_server_name(self, name: impl Into<String>) -> Tls {
         Tls { server_name: Some(name.into()), ..self }
+    }
+
+    /// Calls [`Tls::reload`] before each outgoing connection, so that a long-running client uses a renewed certificate.
+    pub fn reload_on_connect(self) -> Tls {
+        Tls { reloads_on_connect: true, ..self }
     }
 
     /// Sets a callback to run for each incoming connection whose handshake fails.
@@ -136,6 +148,11 @@ impl Debug for Tls {
 
 impl Transport for Tls {
     fn connect(&self, authority: String) -> BoxFuture<'static, io::Result<Connection>> {
+        if self.reloads_on_connect
+            && let Err(error) = self.reload()
+        {
+            tracing::debug!(%error, "failed to reload the certificates; continuing to use the old ones");
+        }
         let connector = TlsConnector::from(self.current().client.clone());
         let name = self.server_name.clone().unwrap_or_else(|| host_of(&authority).to_owned());
         Box::pin(async move {

@@ -1,8 +1,12 @@
 //! Certificate authorities and TLS certificates for local test clusters.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use dwell_client::TlsFiles;
+
+/// The mean length of a year.
+const YEAR: Duration = Duration::from_secs(31_557_600);
 
 /// A certificate authority (CA).
 pub struct Authority(dwell_credentials::Authority);
@@ -14,7 +18,7 @@ impl Authority {
     }
 
     /// Writes three files: a certificate for 127.0.0.1, its private key, and a bundle of the `trusted` CAs. The
-    /// certificate expires at the end of `last_year`. Each file is replaced atomically.
+    /// certificate expires in the middle of `last_year`. Each file is replaced atomically.
     pub fn sign(&self, trusted: &[&Authority], last_year: i32, directory: &Path) -> anyhow::Result<TlsFiles> {
         self.sign_for("dwell-node", &["127.0.0.1".to_owned()], trusted, last_year, directory)
     }
@@ -29,7 +33,20 @@ impl Authority {
         last_year: i32,
         directory: &Path,
     ) -> anyhow::Result<TlsFiles> {
-        let issued = self.0.issue_node_until(name, hosts.to_vec(), last_year)?;
+        let expiry = SystemTime::UNIX_EPOCH + YEAR * u32::try_from(last_year - 1970)? + YEAR / 2;
+        self.sign_until(name, hosts, trusted, expiry, directory)
+    }
+
+    /// Writes the same files as [`Authority::sign_for`], with a certificate that expires at `expiry`.
+    pub fn sign_until(
+        &self,
+        name: &str,
+        hosts: &[String],
+        trusted: &[&Authority],
+        expiry: SystemTime,
+        directory: &Path,
+    ) -> anyhow::Result<TlsFiles> {
+        let issued = self.0.issue_node(name, hosts.to_vec(), expiry)?;
         std::fs::create_dir_all(directory)?;
         let trusted: String = trusted.iter().map(|authority| authority.0.identity().certificate.as_str()).collect();
         Ok(TlsFiles {

@@ -126,14 +126,15 @@ impl ClientOptions {
     /// Enables TLS.
     ///
     /// The client trusts the certificate authorities in `files`. If none are given, it uses the operating system's
-    /// trust store. Include a client certificate if the nodes require one.
+    /// trust store. Include a client certificate if the nodes require one. The files are read again for each new
+    /// connection, so a renewed certificate needs no restart.
     ///
     /// # Errors
     ///
     /// Returns [`Error::Tls`] if a file cannot be loaded. The error message includes the file name.
     pub fn tls(self, files: TlsFiles) -> Result<ClientOptions, Error> {
         let tls = Tls::open(files).map_err(|error| Error::Tls(error.to_string()))?;
-        Ok(self.transport(tls))
+        Ok(self.transport(tls.reload_on_connect()))
     }
 
     /// Sets [`ClientOptions::login`] to a user name and password.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
 
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
@@ -12,6 +14,7 @@ pub struct Summary {
     /// The subject alternative names, in the form that [`normalize_host`] returns.
     pub hosts: BTreeSet<String>,
     pub is_signed_by_authority: bool,
+    pub expiry: SystemTime,
 }
 
 /// Inspects a PEM certificate and checks its signature against a CA certificate. Returns `None` if either is invalid.
@@ -23,7 +26,11 @@ pub fn inspect(certificate: &str, authority: &str) -> Option<Summary> {
     let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
     let common_name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok()).map(str::to_owned);
     let is_signed_by_authority = certificate.verify_signature(Some(authority.public_key())).is_ok();
-    Some(Summary { common_name, hosts, is_signed_by_authority })
+    Some(Summary { common_name, hosts, is_signed_by_authority, expiry: expiry(&certificate) })
+}
+
+fn expiry(certificate: &X509Certificate<'_>) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(certificate.validity().not_after.timestamp().try_into().unwrap_or(0))
 }
 
 /// Returns the canonical spelling of a DNS name or IP address.

@@ -1,4 +1,7 @@
-//! Creates the Secrets for the administrator's password and the certificates.
+//! Creates the Secrets for the administrator's password and the certificates, and renews the certificates.
+//!
+//! The client certificates expire together with the node certificate, and none outlives the CA. The nodes' warning
+//! about their own certificate therefore covers them all.
 //!
 //! # Correctness
 //!
@@ -6,9 +9,10 @@
 //! the certificates that it signed. A Job that loses a race discards the rest of its plan and reads the Secrets again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
-use dwell_credentials::{Authority, Identity, generate_password};
+use dwell_credentials::{Authority, CERTIFICATE_LIFETIME, Identity, RENEW_BEFORE, generate_password};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
@@ -42,12 +46,22 @@ pub struct ReleaseSecrets {
 
 type Secrets = BTreeMap<String, Secret>;
 
-/// Creates or updates the Secrets, and returns the names of those that it wrote.
-pub async fn reconcile(client: &kube::Client, wanted: &ReleaseSecrets) -> anyhow::Result<Vec<String>> {
+/// The outcome of [`reconcile`].
+pub struct Reconciled {
+    /// The names of the Secrets that were written.
+    pub written: Vec<String>,
+    /// What the operator must do about a certificate that is due for renewal, but could not be renewed.
+    pub warning: Option<String>,
+}
+
+/// Creates or updates the Secrets.
+pub async fn reconcile(client: &kube::Client, wanted: &ReleaseSecrets) -> anyhow::Result<Reconciled> {
     let api: Api<Secret> = Api::default_namespaced(client.clone());
     let (parameters, mut written) = (PostParams::default(), Vec::new());
     'attempt: for _ in 0..ATTEMPTS {
-        for secret in plan(wanted, &read(&api, wanted).await?)? {
+        let existing = read(&api, wanted).await?;
+        let Plan { writes, warning, .. } = plan(wanted, &existing, SystemTime::now())?;
+        for secret in writes {
             let name = secret.name_any();
             let outcome = match secret.metadata.resource_version {
                 Some(_) => api.replace(&name, &parameters, &secret).await,
@@ -61,7 +75,7 @@ pub async fn reconcile(client: &kube::Client, wanted: &ReleaseSecrets) -> anyhow
                 Err(error) => return Err(error).context(format!("cannot write Secret {name}")),
             }
         }
-        return Ok(written);
+        return Ok(Reconciled { written, warning });
     }
     bail!("another process changed the Secrets during each of {ATTEMPTS} attempts; try again")
 }
@@ -78,25 +92,41 @@ async fn read(api: &Api<Secret>, wanted: &ReleaseSecrets) -> anyhow::Result<Secr
     Ok(found)
 }
 
-/// Returns the Secrets to write, in order.
-fn plan(wanted: &ReleaseSecrets, existing: &Secrets) -> anyhow::Result<Vec<Secret>> {
-    let mut plan = Plan { existing, writes: Vec::new() };
+fn plan<'a>(wanted: &ReleaseSecrets, existing: &'a Secrets, now: SystemTime) -> anyhow::Result<Plan<'a>> {
+    let mut plan = Plan { existing, now, writes: Vec::new(), warning: None };
     if let Some(name) = &wanted.password_secret {
         plan.password(name, &wanted.password_key)?;
     }
     if let (Some(ca_secret), Some(tls_secret)) = (&wanted.ca_secret, &wanted.tls_secret) {
         let authority = plan.authority(ca_secret)?;
-        let trusted = plan.node(tls_secret, &wanted.tls_names, &authority)?;
+        let node = plan.node(tls_secret, &wanted.tls_names, &authority)?;
+        if node.expiry < now + RENEW_BEFORE {
+            plan.warning = Some(format!(
+                "the certificate in Secret {tls_secret} expires soon and cannot be renewed, because its CA expires too \
+                 or its key is not available. Switch to a new CA: delete the Secrets {ca_secret} and {tls_secret}, \
+                 upgrade again, and give clients the new {AUTHORITY}"
+            ));
+        }
         for (user, name) in &wanted.clients {
-            plan.client(name, user, &authority, &trusted)?;
+            plan.client(name, user, &authority, &node)?;
         }
     }
-    Ok(plan.writes)
+    Ok(plan)
 }
 
 struct Plan<'a> {
     existing: &'a Secrets,
+    now: SystemTime,
+    /// The Secrets to write, in order.
     writes: Vec<Secret>,
+    warning: Option<String>,
+}
+
+/// What the client certificates take from the node certificate.
+struct NodeCertificate {
+    /// The CA certificates that clients need to verify it.
+    trusted: String,
+    expiry: SystemTime,
 }
 
 impl Plan<'_> {
@@ -117,16 +147,22 @@ impl Plan<'_> {
         Ok(authority)
     }
 
-    /// Plans the node certificate, and returns the CA certificates that clients need to verify it.
-    fn node(&mut self, name: &str, hosts: &[String], authority: &Identity) -> anyhow::Result<String> {
+    fn node(&mut self, name: &str, hosts: &[String], authority: &Identity) -> anyhow::Result<NodeCertificate> {
         let mut hosts: BTreeSet<String> = hosts.iter().map(|host| normalize_host(host)).collect();
         let mut trusted = authority.certificate.clone();
+        let issuer = inspect(&trusted, &trusted)
+            .with_context(|| format!("{CERTIFICATE} in the CA's Secret is not a PEM certificate"))?;
+        let expiry = issuer.expiry.min(self.now + CERTIFICATE_LIFETIME);
         if let Some(secret) = self.existing.get(name) {
             trusted = field(secret, AUTHORITY)?;
             let current = summarize(secret, authority)?;
             let missing: Vec<String> = hosts.difference(&current.hosts).cloned().collect();
-            if missing.is_empty() {
-                return Ok(trusted);
+            let is_due = current.expiry < expiry.min(self.now + RENEW_BEFORE);
+            // A certificate that outlives its CA would hide the CA's expiry, and a permanent one would never be due.
+            let is_too_long = current.expiry > issuer.expiry.min(expiry + RENEW_BEFORE);
+            let is_renewed = current.is_signed_by_authority && (is_due || is_too_long);
+            if missing.is_empty() && !is_renewed {
+                return Ok(NodeCertificate { trusted, expiry: current.expiry });
             }
             ensure!(
                 current.is_signed_by_authority,
@@ -138,24 +174,28 @@ impl Plan<'_> {
             // Clients may still use the names of an earlier revision.
             hosts.extend(current.hosts);
         }
-        let identity = Authority::load(authority.clone())?.issue_node(NODE_COMMON_NAME, hosts.into_iter().collect())?;
+        let identity =
+            Authority::load(authority.clone())?.issue_node(NODE_COMMON_NAME, hosts.into_iter().collect(), expiry)?;
         self.write_identity(name, &identity, Some(&trusted));
-        Ok(trusted)
+        Ok(NodeCertificate { trusted, expiry })
     }
 
-    fn client(&mut self, name: &str, user: &str, authority: &Identity, trusted: &str) -> anyhow::Result<()> {
+    fn client(&mut self, name: &str, user: &str, authority: &Identity, node: &NodeCertificate) -> anyhow::Result<()> {
         if let Some(secret) = self.existing.get(name) {
             let current = summarize(secret, authority)?;
             let is_valid = current.is_signed_by_authority && current.common_name.as_deref() == Some(user);
-            if is_valid && field(secret, AUTHORITY)? == trusted {
+            let is_managed = secret.labels().get(MANAGER_LABEL).is_some_and(|manager| manager == MANAGER);
+            let is_renewed = is_managed && current.expiry != node.expiry;
+            if is_valid && !is_renewed && field(secret, AUTHORITY)? == node.trusted {
                 return Ok(());
             }
             ensure!(
-                secret.labels().get(MANAGER_LABEL).is_some_and(|manager| manager == MANAGER),
+                is_managed,
                 "Secret {name} was not created by Dwell; delete it, or remove `{user}` from `tls.clientUsers`"
             );
         }
-        self.write_identity(name, &Authority::load(authority.clone())?.issue_client(user)?, Some(trusted));
+        let identity = Authority::load(authority.clone())?.issue_client(user, node.expiry)?;
+        self.write_identity(name, &identity, Some(&node.trusted));
         Ok(())
     }
 
@@ -196,17 +236,26 @@ fn summarize(secret: &Secret, authority: &Identity) -> anyhow::Result<Summary> {
 mod tests {
     use super::*;
 
-    /// Applies at most `limit` planned writes, and returns the names of the written Secrets.
-    fn apply(stored: &mut Secrets, hosts: &[&str], limit: usize) -> anyhow::Result<Vec<String>> {
-        let wanted = ReleaseSecrets {
+    const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 60 * 60);
+
+    fn wanted(hosts: &[&str]) -> ReleaseSecrets {
+        ReleaseSecrets {
             password_secret: Some("admin".into()),
             password_key: "password".into(),
             ca_secret: Some("ca".into()),
             tls_secret: Some("tls".into()),
             tls_names: hosts.iter().map(|host| (*host).to_owned()).collect(),
             clients: vec![("keda".into(), "client".into())],
-        };
-        let mut writes = plan(&wanted, stored)?;
+        }
+    }
+
+    /// Applies at most `limit` planned writes, and returns the names of the written Secrets.
+    fn apply(stored: &mut Secrets, hosts: &[&str], limit: usize) -> anyhow::Result<Vec<String>> {
+        apply_on_day(0, stored, hosts, limit)
+    }
+
+    fn apply_on_day(day: u32, stored: &mut Secrets, hosts: &[&str], limit: usize) -> anyhow::Result<Vec<String>> {
+        let mut writes = plan(&wanted(hosts), stored, SystemTime::now() + DAY * day)?.writes;
         writes.truncate(limit);
         stored.extend(writes.iter().map(|secret| (secret.name_any(), secret.clone())));
         Ok(writes.iter().map(Secret::name_any).collect())
@@ -236,10 +285,48 @@ mod tests {
     }
 
     #[test]
-    fn a_new_name_reissues_only_the_node_certificate() {
+    fn certificates_expire_together_and_are_renewed_under_the_same_ca() {
+        for done in 0..=2 {
+            let mut stored = Secrets::new();
+            prepare(&mut stored, &["a", "b"]);
+            assert!(summary(&stored, "tls").expiry <= SystemTime::now() + DAY * 365);
+            assert!(apply_on_day(274, &mut stored, &["a"], usize::MAX).unwrap().is_empty());
+            let key = field(&stored["tls"], KEY).unwrap();
+
+            let mut written = apply_on_day(276, &mut stored, &["a"], done).unwrap();
+            written.extend(apply_on_day(277, &mut stored, &["a"], usize::MAX).unwrap());
+            assert_eq!(written, ["tls", "client"]);
+            let (node, client) = (summary(&stored, "tls"), summary(&stored, "client"));
+            assert!(node.is_signed_by_authority && client.is_signed_by_authority && node.hosts.len() == 2);
+            assert!(node.expiry > SystemTime::now() + DAY * 640 && client.expiry == node.expiry);
+            assert_ne!(field(&stored["tls"], KEY).unwrap(), key);
+        }
+    }
+
+    #[test]
+    fn no_certificate_outlives_the_ca_and_its_expiry_is_reported() {
         let mut stored = Secrets::new();
         prepare(&mut stored, &["a"]);
-        assert_eq!(prepare(&mut stored, &["b"]), ["tls"]);
+        assert_eq!(apply_on_day(3400, &mut stored, &["a"], usize::MAX).unwrap(), ["tls", "client"]);
+        assert_eq!(summary(&stored, "tls").expiry, summary(&stored, "ca").expiry);
+        for (day, is_reported) in [(3500, false), (3600, true)] {
+            let plan = plan(&wanted(&["a"]), &stored, SystemTime::now() + DAY * day).unwrap();
+            assert_eq!((plan.writes.len(), plan.warning.is_some()), (0, is_reported));
+        }
+    }
+
+    #[test]
+    fn a_certificate_that_would_never_be_due_is_replaced() {
+        let mut stored = Secrets::new();
+        apply_on_day(3000, &mut stored, &["a"], usize::MAX).unwrap();
+        assert_eq!(prepare(&mut stored, &["a"]), ["tls", "client"]);
+    }
+
+    #[test]
+    fn a_new_name_reissues_the_certificates_but_not_the_ca() {
+        let mut stored = Secrets::new();
+        prepare(&mut stored, &["a"]);
+        assert_eq!(apply_on_day(1, &mut stored, &["b"], usize::MAX).unwrap(), ["tls", "client"]);
         assert!(prepare(&mut stored, &["a", "b"]).is_empty());
         assert!(summary(&stored, "tls").is_signed_by_authority);
     }

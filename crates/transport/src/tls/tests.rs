@@ -172,6 +172,20 @@ async fn new_files_are_used_for_new_connections_and_bad_ones_are_not() {
 }
 
 #[tokio::test]
+async fn a_client_uses_a_renewed_certificate_for_its_next_connection() {
+    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let address = echo(&Tls::open(authority.sign("127.0.0.1", &directory.path().join("server"))).unwrap()).await;
+    let mut expired = CertificateParams::new(["client".to_owned()]).unwrap();
+    expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let client = Tls::open(authority.issue(&expired, directory.path())).unwrap().reload_on_connect();
+    assert!(ask(&client, &address).await.is_err());
+    authority.sign("client", directory.path());
+    assert!(ask(&client, &address).await.is_ok());
+    std::fs::remove_file(directory.path().join("key.pem")).unwrap();
+    assert!(ask(&client, &address).await.is_ok());
+}
+
+#[tokio::test]
 async fn removing_a_ca_closes_only_its_connections() {
     let directory = tempfile::tempdir().unwrap();
     let (old, new) = (Authority::new(), Authority::new());

@@ -41,7 +41,8 @@ pub enum PodCommand {
     },
     /// Validate a release, create its missing Secrets and expand its volumes (Helm hook, idempotent)
     ///
-    /// Changes nothing if a check fails. Never replaces an existing password or certificate authority.
+    /// Changes nothing if a check fails. Renews the certificates if they expire within 90 days. Never replaces an
+    /// existing password or certificate authority.
     Prepare(Box<PrepareArguments>),
     /// Send a delayed message through a temporary queue (Helm test)
     Test,
@@ -136,7 +137,7 @@ pub struct SecretArguments {
     /// Secret to create with a certificate authority, unless it exists
     #[arg(long, value_name = "NAME", requires = "tls_secret")]
     pub ca_secret: Option<String>,
-    /// Secret for the node certificate, which is reissued if it lacks a name
+    /// Secret for the node certificate, which is reissued if it lacks a name or expires soon
     #[arg(long, value_name = "NAME", requires = "ca_secret", requires = "tls_names")]
     pub tls_secret: Option<String>,
     /// DNS name or IP address for the node certificate (repeatable)
