@@ -87,6 +87,7 @@ pub use dwell_proto::DEFAULT_NAMESPACE;
 pub use dwell_proto::duration;
 pub use dwell_proto::limits;
 pub use dwell_proto::rate;
+pub use dwell_proto::v1::AddUserRequest;
 pub use dwell_proto::v1::GetErasureStatusResponse as ErasureStatus;
 pub use dwell_proto::v1::PushSettings;
 pub use dwell_proto::v1::RestorePoint;

@@ -45,7 +45,7 @@ pub use self::console_sessions::ConsoleSessions;
 pub use self::hashing_limiter::PasswordError;
 pub use self::login::Login;
 pub use self::metrics::AccessMetrics;
-pub use self::node_identity::NODE_USER;
+pub use self::node_identity::{MEMBERSHIP_USER, NODE_USER};
 pub use self::password::{RabbitMqHash, Secret, hash};
 pub use self::patterns::compile;
 pub use self::requirements::Requirement;
@@ -88,6 +88,8 @@ struct Guard {
     logins: LoginAudit,
     /// The token verifier, or `None` if tokens are not accepted.
     tokens: Option<Tokens>,
+    /// The built-in identity that a node's certificate authenticates as.
+    node_user: &'static str,
     metrics: AccessMetrics,
     /// The system Raft group, which stores the user accounts.
     group: Group,
@@ -110,9 +112,11 @@ impl Access {
 
     /// Creates an instance with authentication enabled. The caller must send a notification on `changed` whenever a
     /// user may have been added, modified or removed. An external user's login lapses after `login_lifetime_ms`.
+    /// A node's certificate authenticates as `node_user`.
     pub async fn on(
         tokens: Option<Tokens>,
         login_lifetime_ms: u64,
+        node_user: &'static str,
         metrics: AccessMetrics,
         group: Group,
         changed: Arc<Notify>,
@@ -123,8 +127,18 @@ impl Access {
         let audit = AuditLog::start(metrics.audit_records.clone());
         let logins = LoginAudit::new(audit.clone());
         let (directory, patterns) = (UserDirectory::new(login_lifetime_ms), Patterns::default());
-        let guard =
-            Arc::new(Guard { directory, patterns, passwords, login_throttle, audit, logins, tokens, metrics, group });
+        let guard = Arc::new(Guard {
+            directory,
+            patterns,
+            passwords,
+            login_throttle,
+            audit,
+            logins,
+            tokens,
+            node_user,
+            metrics,
+            group,
+        });
         guard.directory.refresh(&guard.group).await;
         tokio::spawn(follow(Arc::downgrade(&guard), changed));
         if guard.tokens.is_some() {
@@ -303,8 +317,9 @@ impl Guard {
             && let Some(certificate) = &remote.node_certificate
             && certificate.until >= SystemTime::now()
             && certificate.matches_known_host()
+            && let Some(user) = self.directory.find_caller(self.node_user)
         {
-            return Ok(Identified { user: User::node(), until: Some(certificate.until), key: None });
+            return Ok(Identified { user, until: Some(certificate.until), key: None });
         }
         if self.directory.is_empty() {
             return Err(crate::status::unavailable("this node has not loaded any users yet"));

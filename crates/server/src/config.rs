@@ -5,11 +5,13 @@
 mod local_path;
 mod member;
 mod group_grant;
+mod certificate_user;
 mod settings;
 mod render;
 mod check;
 mod load;
 
+pub use self::certificate_user::CertificateUser;
 pub use self::check::{
     OIDC_CALLBACK_PATH, Problem, check_user_name, is_secure_url, is_user_name_byte, parse_otlp_endpoint,
 };

@@ -56,8 +56,8 @@ pub use dwell_machine::build_tzdb_version;
 pub use admission::memory_budget::MemoryBudget;
 pub use admission::resource_usage::{ResourceMeter, ResourceUsage};
 pub use config::{
-    Config, ConfigError, ConfigOverrides, EffectiveSetting, GroupGrant, Member, MemberError, NotLocal, Problem,
-    check_local_path, example, is_secure_url,
+    CertificateUser, Config, ConfigError, ConfigOverrides, EffectiveSetting, GroupGrant, Member, MemberError, NotLocal,
+    Problem, check_local_path, example, is_secure_url,
 };
 pub use forced_scale_down::ForcedScaleDown;
 pub use node::Node;

@@ -7,7 +7,7 @@ pub mod error;
 pub mod cluster_id_file;
 mod tls;
 mod known_hosts;
-mod first_user;
+mod initial_users;
 mod amqp_gateway;
 mod http_api;
 mod system_group;
@@ -41,7 +41,7 @@ use crate::admission::publish_throttle::PublishThrottle;
 use crate::admission::resource_usage::ResourceMeter;
 use crate::admission::watermarks::{WatermarkLimits, Watermarks};
 use crate::archive::Archiver;
-use crate::auth::{Access, AccessMetrics, TokenSettings, Tokens};
+use crate::auth::{Access, AccessMetrics, MEMBERSHIP_USER, NODE_USER, TokenSettings, Tokens};
 use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::namespace_deleter::NamespaceDeleter;
 use crate::broker::owner_enforcer::OwnerEnforcer;
@@ -65,8 +65,8 @@ use crate::namespaces::scrubber::Scrubber;
 use crate::node::amqp_gateway::AmqpGateway;
 use crate::node::environment::Environment;
 use crate::node::error::ServerError;
-use crate::node::first_user::FirstUser;
 use crate::node::http_api::HttpApi;
+use crate::node::initial_users::InitialUsers;
 use crate::node::stores::Stores;
 use crate::node::system_group::SystemGroup;
 use crate::push_supervisor;
@@ -120,7 +120,7 @@ impl Node {
     ) -> Result<Node, ServerError> {
         let client_incoming = listen(&environment.client_transport, config.client_address, "clients").await?;
         let peer_incoming = listen(&environment.peer_transport, config.peer_address, "peers").await?;
-        let first_user = FirstUser::read(&config)?;
+        let initial_users = InitialUsers::read(&config)?;
         let tokens = TokenSettings::new(&config).map(Tokens::open).transpose()?;
         let mapping = GroupMapping::new(&config.oidc_groups).map_err(ServerError::GroupMapping)?;
         let SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft, owner_gate } =
@@ -133,10 +133,12 @@ impl Node {
         let limits = Limits { body_bytes_max: config.body_bytes_max };
         let published = PublishMetrics::register(&registry)?;
         let access_metrics = AccessMetrics::register(&registry)?;
+        let node_user = if config.node_authentication { NODE_USER } else { MEMBERSHIP_USER };
         let access = match config.authentication {
             true => {
                 let lifetime_ms = config.oidc_schedule_lifetime_ms;
-                Access::on(tokens, lifetime_ms, access_metrics, group.clone(), dispatcher.users_changed()).await
+                Access::on(tokens, lifetime_ms, node_user, access_metrics, group.clone(), dispatcher.users_changed())
+                    .await
             }
             false => Access::off(),
         };
@@ -206,8 +208,8 @@ impl Node {
             &resources,
             &registry,
         )?;
-        if let Some(first_user) = first_user {
-            tokio::spawn(first_user.create(resources.group.clone()));
+        if let Some(initial_users) = initial_users {
+            tokio::spawn(initial_users.create(resources.group.clone()));
         }
         resources.group.spawn(OwnerEnforcer::new(&resources).run());
         resources.group.spawn(storage_limits::replicate(resources.clone()));

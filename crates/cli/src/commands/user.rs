@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand, ValueEnum};
-use dwell_client::{AuthMethods, Client, DEFAULT_NAMESPACE, Error, Permission, User, UserRemoved};
+use dwell_client::{AddUserRequest, AuthMethods, Client, DEFAULT_NAMESPACE, Error, Permission, User, UserRemoved};
 use serde_json::{Value, json};
 
 use self::owned_work::{OwnedWork, namespaces_of};
@@ -28,6 +28,9 @@ pub enum UserCommand {
         /// Allow the user to manage the cluster and its users (grants no access to queues)
         #[arg(long)]
         administrator: bool,
+        /// Allow the user to take backups, which contain all data, without being an administrator
+        #[arg(long)]
+        backup: bool,
         #[command(flatten)]
         patterns: PatternArguments,
         #[command(flatten)]
@@ -155,11 +158,20 @@ impl NewPassword {
 pub async fn run(global: &GlobalArguments, command: UserCommand) -> anyhow::Result<()> {
     let client = global.client()?;
     match command {
-        UserCommand::Add { name, administrator, patterns, password, auth_methods } => {
+        UserCommand::Add { name, administrator, backup, patterns, password, auth_methods } => {
             let password = (!password.no_password).then(|| password.password.read(&name)).transpose()?;
             anyhow::ensure!(password.as_deref() != Some(""), "the new password is empty");
             let auth_methods = (!auth_methods.is_empty()).then(|| to_auth_methods(&auth_methods));
-            client.add_user(&name, password, administrator, patterns.permission(), auth_methods).await?;
+            let request = AddUserRequest {
+                user: name.clone(),
+                password: password.unwrap_or_default(),
+                administrator,
+                backup,
+                permission: Some(patterns.permission()),
+                auth_methods,
+                ..Default::default()
+            };
+            client.add_user_with(request).await?;
             output::print(global.output, format!("user {name}: created"), json!({ "user": name, "created": true }))
         }
         UserCommand::List => print_list(global.output, &client.list_users().await?),
@@ -273,6 +285,7 @@ pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
     let mut table = output::table(&[
         "user",
         "administrator",
+        "backup",
         "namespace",
         "configure",
         "write",
@@ -291,6 +304,7 @@ pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
             table.add_row([
                 user.name.as_str(),
                 if user.administrator { "yes" } else { "no" },
+                if user.backup || user.administrator { "yes" } else { "no" },
                 namespace,
                 configure,
                 write,
@@ -322,7 +336,7 @@ fn auth_method_names(user: &User) -> Vec<&'static str> {
 /// Converts a user to JSON. The permissions for the `default` namespace appear as top-level fields.
 fn to_json(user: &User) -> Value {
     let mut value = permission_json(&user.permission.clone().unwrap_or_default());
-    add_fields!(value, user => administrator, has_password, created_at_ms);
+    add_fields!(value, user => administrator, backup, has_password, created_at_ms);
     value["user"] = json!(user.name);
     value["auth_methods"] = json!(auth_method_names(user));
     if !user.oidc_issuer.is_empty() {

@@ -24,13 +24,13 @@ impl Client {
         permission: v1::Permission,
         auth_methods: Option<v1::AuthMethods>,
     ) -> Result<(), Error> {
-        self.add(v1::AddUserRequest {
+        self.add_user_with(v1::AddUserRequest {
             user: user.into(),
             password: password.unwrap_or_default(),
             administrator,
             permission: Some(permission),
             auth_methods,
-            rabbitmq_password_hash: String::new(),
+            ..Default::default()
         })
         .await
     }
@@ -48,7 +48,7 @@ impl Client {
         administrator: bool,
         permission: v1::Permission,
     ) -> Result<(), Error> {
-        self.add(v1::AddUserRequest {
+        self.add_user_with(v1::AddUserRequest {
             user: user.into(),
             rabbitmq_password_hash: rabbitmq_password_hash.into(),
             administrator,
@@ -58,7 +58,12 @@ impl Client {
         .await
     }
 
-    async fn add(&self, message: v1::AddUserRequest) -> Result<(), Error> {
+    /// Creates a user with any of the request's options, such as the backup role.
+    ///
+    /// # Errors
+    ///
+    /// The errors are the same as for [`Client::add_user`].
+    pub async fn add_user_with(&self, message: v1::AddUserRequest) -> Result<(), Error> {
         self.core
             .call(Policy { server_wait: Policy::REVOKE.server_wait, ..Policy::ONCE }, message)
             .await

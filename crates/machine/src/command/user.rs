@@ -36,6 +36,9 @@ pub struct PutUser {
     /// not exist.
     #[prost(string, tag = "7")]
     pub namespace: String,
+    /// Whether the user may take backups. If `None`, an existing user's setting is unchanged, and a new user may not.
+    #[prost(bool, optional, tag = "8")]
+    pub backup: Option<bool>,
 }
 
 impl PutUser {

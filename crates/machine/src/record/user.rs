@@ -34,6 +34,9 @@ pub struct UserRecord {
     /// unlisted namespaces.
     #[prost(btree_map = "string, message", tag = "8")]
     pub namespaces: BTreeMap<String, Permission>,
+    /// Whether the user may take backups without being an administrator.
+    #[prost(bool, tag = "9")]
+    pub backup: bool,
     /// The account that logs in as this user through single sign-on, or `None` for a local user.
     #[prost(message, optional, tag = "15")]
     pub external: Option<ExternalIdentity>,

@@ -62,6 +62,7 @@ impl Users {
             self.check_not_last_administrator(&user.name)?;
         }
         user.administrator = administrator;
+        user.backup = command.backup.unwrap_or(user.backup);
         if let Some(password_hash) = command.password_hash {
             user.password_hash = password_hash;
             user.passwords += 1;

@@ -124,7 +124,7 @@ impl Caller {
     pub fn deny(&self, lacking: &Requirement<'_>) -> Status {
         let namespace = self.namespace();
         let place = match lacking {
-            Requirement::Administrator => String::new(),
+            Requirement::Administrator | Requirement::Backup | Requirement::Membership => String::new(),
             _ if namespace == DEFAULT_NAMESPACE => String::new(),
             _ => format!(" in namespace `{namespace}`"),
         };

@@ -9,7 +9,7 @@ use dwell_machine::limits::USERS_MAX;
 use dwell_machine::{AuthMethods, Machine, UserRecord};
 use tokio::sync::{Mutex, watch};
 
-use super::node_identity::{NODE_USER, node_record};
+use super::node_identity::built_in_record;
 use super::session_cache::SessionCache;
 
 /// A cached user.
@@ -22,11 +22,6 @@ pub struct User {
 }
 
 impl User {
-    /// Returns the node identity.
-    pub fn node() -> Arc<User> {
-        Arc::new(User { record: node_record(), has_lapsed: false })
-    }
-
     /// Returns whether the user may log in with a given authentication method. `way` must return the field of
     /// `AuthMethods` that corresponds to that method.
     pub fn allows_method(&self, way: impl Fn(&AuthMethods) -> bool) -> bool {
@@ -99,10 +94,10 @@ impl UserDirectory {
         self.users.borrow().get(name).cloned()
     }
 
-    /// Looks up an authenticated caller, which is either a stored user or the node identity. Never pass a name from a
+    /// Looks up an authenticated caller, which is either a stored user or a built-in identity. Never pass a name from a
     /// client's credentials; use [`Self::find`] for that.
     pub fn find_caller(&self, name: &str) -> Option<Arc<User>> {
-        if name == NODE_USER { Some(User::node()) } else { self.find(name) }
+        built_in_record(name).map(|record| Arc::new(User { record, has_lapsed: false })).or_else(|| self.find(name))
     }
 
     /// Returns all users, by name.
@@ -121,7 +116,7 @@ impl UserDirectory {
             // Compare pointers first, because comparing records with many permissions is slow.
             Some(now) if Arc::ptr_eq(now, user) || now.record == user.record => None,
             Some(now) if is_same_login(&now.record, &user.record) => Some(Revocation::Permission),
-            None if user.record.name == NODE_USER => None,
+            None if built_in_record(&user.record.name).is_some() => None,
             _ => Some(Revocation::Login),
         }
     }
@@ -159,11 +154,14 @@ pub enum Revocation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::auth::node_identity::{MEMBERSHIP_USER, NODE_USER};
 
     #[test]
     fn the_node_identity_is_a_caller_but_not_a_stored_user() {
         let directory = UserDirectory::default();
-        assert!(directory.find(NODE_USER).is_none(), "a password, token or common name must not select it");
-        assert_eq!(directory.change_of(&directory.find_caller(NODE_USER).unwrap()), None);
+        for name in [NODE_USER, MEMBERSHIP_USER] {
+            assert!(directory.find(name).is_none(), "a password, token or common name must not select it");
+            assert_eq!(directory.change_of(&directory.find_caller(name).unwrap()), None);
+        }
     }
 }

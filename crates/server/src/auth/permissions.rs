@@ -6,7 +6,7 @@ use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_reply_queue_of};
 use dwell_machine::{DEFAULT_EXCHANGE_ALIAS, Permission, UserRecord};
 use dwell_proto::DEFAULT_NAMESPACE;
 
-use super::node_identity::{NODE_PERMISSION, NODE_USER};
+use super::node_identity::{MEMBERSHIP_USER, NODE_PERMISSION, NODE_USER};
 use super::patterns::{Pattern, Patterns};
 use super::requirements::Requirement;
 
@@ -14,6 +14,7 @@ use super::requirements::Requirement;
 pub struct Permissions<'a> {
     user: &'a str,
     is_administrator: bool,
+    has_backup_role: bool,
     is_in_default: bool,
     ignores_names: bool,
     /// The permission granted to the user in this namespace, if any.
@@ -42,6 +43,7 @@ impl<'a> Permissions<'a> {
         Permissions {
             user: &user.name,
             is_administrator: user.administrator,
+            has_backup_role: user.backup,
             is_in_default,
             ignores_names: false,
             permission,
@@ -75,8 +77,14 @@ impl<'a> Permissions<'a> {
         let (compiled, text, name) = match (need, self.permission) {
             (Requirement::User, _) => return true,
             (Requirement::Administrator, _) => return self.is_administrator,
+            (Requirement::Backup, _) => return self.is_administrator || self.has_backup_role,
+            (Requirement::Membership, _) => return self.is_administrator || self.user == MEMBERSHIP_USER,
             (Requirement::Admitted, given) => {
-                return self.is_in_default || self.is_administrator || given.is_some_and(|it| !it.is_empty());
+                // A backup or a drain would silently skip the namespaces that its user cannot list.
+                return self.is_in_default
+                    || self.allow(&Requirement::Backup)
+                    || self.allow(&Requirement::Membership)
+                    || given.is_some_and(|it| !it.is_empty());
             }
             (Requirement::List(_) | Requirement::Renew(_) | Requirement::ListAll, _) if self.is_administrator => {
                 return true;

@@ -19,13 +19,17 @@ const REPLY_QUEUE_IDLE_MS_MAX: i64 = 10 * 60 * 1000;
 pub enum Requirement<'a> {
     /// Any authenticated user is allowed.
     User,
-    /// Requires at least one permission in the namespace, or the administrator role. Every user meets this requirement
-    /// in the `default` namespace.
+    /// Requires at least one permission in the namespace, or a role. Every user meets this requirement in the `default`
+    /// namespace.
     Admitted,
     /// Requires at least one permission other than view and browse in the namespace, even in `default`.
     AnyChange,
     /// The administrator role.
     Administrator,
+    /// The backup role or the administrator role.
+    Backup,
+    /// The administrator role, or the identity with which nodes manage the membership.
+    Membership,
     /// Permission to configure a queue, an exchange or a schedule.
     Configure(&'a str),
     /// Permission to write to a queue, an exchange or a schedule.
@@ -74,7 +78,8 @@ impl fmt::Display for Requirement<'_> {
             Requirement::User => write!(formatter, "a login"),
             Requirement::Admitted => write!(formatter, "any permission"),
             Requirement::AnyChange => write!(formatter, "any permission other than view and browse"),
-            Requirement::Administrator => write!(formatter, "the administrator role"),
+            Requirement::Administrator | Requirement::Membership => write!(formatter, "the administrator role"),
+            Requirement::Backup => write!(formatter, "the backup role or the administrator role"),
             Requirement::Configure(name) | Requirement::DeclareReplyQueue(name) => {
                 write!(formatter, "the permission to configure `{}`", shown(name))
             }

@@ -8,7 +8,9 @@ use dwell_api::{MessageStream, Operation as _};
 use dwell_proto::v1;
 
 use crate::audit::Class;
-use crate::auth::Requirement::{Administrator, Admitted, AnyChange, Browse, Configure, List, Purge, Read, User, Write};
+use crate::auth::Requirement::{
+    Administrator, Admitted, AnyChange, Backup, Browse, Configure, List, Membership, Purge, Read, User, Write,
+};
 use crate::auth::requirements::{
     PermissionRule, Requirements, binding, declared, is_purge, named_queues, recalled, selected, targets, targets_of,
     updated, viewed,
@@ -196,18 +198,18 @@ operations! {
         CreateSnapshotRequest => cluster.create_snapshot, Change, |_| vec![Administrator];
     }
     Profile::new(Scope::Member, Size::Small) => {
-        // Only administrators may take backups, because a backup contains all data, including password hashes.
-        GetBackupIndexRequest => backups.get_backup_index, Status, |_| vec![Administrator];
+        // Backups need a role, because a backup contains all data, including password hashes.
+        GetBackupIndexRequest => backups.get_backup_index, Status, |_| vec![Backup];
     }
     Profile { uses_own_files: true, ..Profile::new(Scope::Member, Size::Small) } => {
-        CreateBackupRequest => backups.create_backup, Change, |_| vec![Administrator];
+        CreateBackupRequest => backups.create_backup, Change, |_| vec![Backup];
     }
     Profile::new(Scope::Namespace, Size::Upload) => {
         LoadTimeZonesRequest => zones.load_time_zones, Change, |_| vec![Administrator];
     }
     Profile::new(Scope::System, Size::Small) => {
-        AddMemberRequest => membership.add_member, Change, |_| vec![Administrator];
-        RemoveMemberRequest => membership.remove_member, Change, |_| vec![Administrator];
+        AddMemberRequest => membership.add_member, Change, |_| vec![Membership];
+        RemoveMemberRequest => membership.remove_member, Change, |_| vec![Membership];
         RequestErasureRequest => cluster.request_erasure, Change, |_| vec![Administrator];
         SetClusterTimeRequest => time.set_cluster_time, Change, |_| vec![Administrator];
     }
@@ -219,8 +221,8 @@ operations! {
         DeleteNamespaceRequest => namespaces.delete_namespace, Change, |_| vec![Administrator];
         DescribeNamespaceRequest => namespaces.describe_namespace, Status, |_| vec![User];
         ListNamespacesRequest => namespaces.list_namespaces, Status, |_| vec![User];
-        DrainNodeRequest => namespaces.drain_node, Change, |_| vec![Administrator];
-        GetPlacementRequest => namespaces.get_placement, Status, |_| vec![Administrator];
+        DrainNodeRequest => namespaces.drain_node, Change, |_| vec![Membership];
+        GetPlacementRequest => namespaces.get_placement, Status, |_| vec![Membership];
     }
     Profile::new(Scope::Accounts, Size::Small) => {
         AddUserRequest => users.add_user, Change, |_| vec![Administrator];

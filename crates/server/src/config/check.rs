@@ -236,9 +236,19 @@ impl Config {
             }
         }
         let is_secured = self.authentication && self.client_tls().is_some() && self.peer_tls().is_some();
-        if self.node_authentication && !is_secured {
-            let problem = "requires `authentication`, `client_tls_certificate_file` and `peer_tls_certificate_file`";
-            problems.push(Problem::new("node_authentication", problem));
+        for (field, is_set) in
+            [("node_authentication", self.node_authentication), ("node_membership", self.node_membership)]
+        {
+            if is_set && !is_secured {
+                let problem =
+                    "requires `authentication`, `client_tls_certificate_file` and `peer_tls_certificate_file`";
+                problems.push(Problem::new(field, problem));
+            }
+        }
+        let can_create_users = self.initial_password_file.is_some() && self.client_tls_ca_file.is_some();
+        if !self.certificate_users.is_empty() && !can_create_users {
+            problems
+                .push(Problem::new("certificate_users", "requires `initial_password_file` and `client_tls_ca_file`"));
         }
         if self.authentication {
             return;

@@ -12,6 +12,7 @@ use dwell_consensus::types::{NodeAddress, NodeId};
 use dwell_transport::{TlsFiles, TrustedProxies};
 use serde::{Deserialize, Serialize};
 
+use super::certificate_user::CertificateUser;
 use super::group_grant::GroupGrant;
 use super::member::Member;
 
@@ -184,12 +185,19 @@ settings! {
     /// Whether a node's peer certificate authenticates a gRPC client as a built-in administrator with all permissions.
     /// Requires `authentication` and TLS for both clients and peers. See docs/operations/users.md.
     node_authentication: bool = false;
+    /// Whether a node's peer certificate may add, drain and remove members even without `node_authentication`, as the
+    /// pods of the Helm chart do. It gives no access to messages or users, and has the same requirements.
+    node_membership: bool = false;
     /// The name of the initial administrator, who has all permissions. This user is created only if the cluster has no
     /// users and `initial_password_file` is set.
     initial_user: String = "admin".to_owned();
     /// A file whose first line is the password for `initial_user` (8 to 1024 bytes). If no file is configured and the
     /// cluster has no users, no client can log in. Requires `authentication`.
     initial_password_file: Option<PathBuf> = None, example = r#""/etc/dwell/admin-password""#;
+    /// Users that the leader creates if they do not exist, for jobs that are deployed with the cluster. They log in only
+    /// with a client certificate. Each has a `name`, and optionally the `backup` role and the patterns `configure`,
+    /// `write` and `read` in the `default` namespace. Requires `initial_password_file` and `client_tls_ca_file`.
+    certificate_users: Vec<CertificateUser> = Vec::new(), example = r#"[{ name = "dwell-backup", backup = true }]"#;
     /// A JWKS file that contains the token issuer's public keys. Setting this enables JWT authentication. The file is
     /// reloaded when it changes. Requires `authentication`, `jwt_issuer` and `jwt_audience`.
     jwks_file: Option<PathBuf> = None, example = r#""/etc/dwell/jwks.json""#;

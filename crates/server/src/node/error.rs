@@ -67,6 +67,9 @@ pub enum ServerError {
     /// An entry of `oidc_groups` is invalid.
     #[error("{0}")]
     GroupMapping(Problem),
+    /// An entry of `certificate_users` is invalid.
+    #[error("{0}")]
+    CertificateUser(Problem),
     /// The initial user's password file is unreadable, or the password is invalid.
     #[error("failed to read the initial password from {file}: {source}")]
     InitialPassword {

@@ -6,7 +6,8 @@ use prometheus::Registry;
 use rustix::fs::{Access, access};
 
 use super::cluster_id_file::check_bootstrap;
-use super::first_user::FirstUser;
+use super::error::ServerError;
+use super::initial_users::InitialUsers;
 use super::tls::TlsPorts;
 use crate::admission::{connection_limits, memory_budget};
 use crate::auth::{TokenSettings, Tokens};
@@ -20,8 +21,10 @@ pub fn preflight(config: &Config) -> Vec<Problem> {
     if let Err(error) = TlsPorts::open(config, &Registry::new()) {
         problems.push(Problem::new("client_tls_*` or `peer_tls_*", error.to_string()));
     }
-    if let Err(error) = FirstUser::read(config) {
-        problems.push(Problem::new("initial_password_file", error.to_string()));
+    match InitialUsers::read(config) {
+        Ok(_) => {}
+        Err(ServerError::CertificateUser(problem)) => problems.push(problem),
+        Err(error) => problems.push(Problem::new("initial_password_file", error.to_string())),
     }
     if let Some(Err(error)) = TokenSettings::new(config).map(Tokens::open) {
         problems.push(Problem::new("jwks_file", error.to_string()));

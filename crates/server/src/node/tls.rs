@@ -1,17 +1,22 @@
 //! Loads and reloads the TLS certificates for the client and peer ports.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dwell_metrics::RegistryExt as _;
 use dwell_transport::{ClientAuth, ConnectionLimiter, Tcp, Tls, TlsFiles, Transport};
 use prometheus::{IntCounterVec, IntGaugeVec, Registry};
+use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::node::error::ServerError;
 
 /// The interval between checks for changed certificate files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long before a certificate expires the node starts to log a daily warning. It is below the 30 days at which
+/// automatic renewal commonly happens.
+const EXPIRY_WARNING: Duration = DAY.saturating_mul(28);
 
 /// A port that uses TLS if it has a certificate, and plain TCP otherwise.
 pub struct Port {
@@ -59,7 +64,10 @@ impl TlsPorts {
         };
         let client_auth = ClientAuth {
             optional: !config.client_tls_certificate_required,
-            node_authority: config.peer_tls_ca_file.clone().filter(|_| config.node_authentication),
+            node_authority: config
+                .peer_tls_ca_file
+                .clone()
+                .filter(|_| config.node_authentication || config.node_membership),
         };
         let clients = open("clients", config.client_tls(), client_auth)?;
         let peers = open("peers", config.peer_tls(), ClientAuth::default())?;
@@ -74,9 +82,16 @@ impl TlsPorts {
     async fn watch_port(&self, port: &Port) {
         let (port, Some(tls)) = (port.name, &port.tls) else { return };
         let mut previous = Ok(false);
+        let mut warned_at: Option<Instant> = None;
         loop {
             if let Some(expiry) = tls.expires_at_unix() {
                 self.expiry.with_label_values(&[port]).set(expiry);
+                if let Some(days_left) = days_left_if_few(expiry)
+                    && warned_at.is_none_or(|warned_at| warned_at.elapsed() >= DAY)
+                {
+                    tracing::warn!(port, days_left, "renew the TLS certificate; connections fail once it has expired");
+                    warned_at = Some(Instant::now());
+                }
             }
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let reloaded = tls.reload().map_err(|error| error.to_string());
@@ -96,4 +111,11 @@ impl TlsPorts {
             previous = reloaded;
         }
     }
+}
+
+/// Returns the whole days until a certificate expires, if that is within [`EXPIRY_WARNING`].
+fn days_left_if_few(expiry_unix: i64) -> Option<u64> {
+    let expiry = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(expiry_unix.try_into().ok()?))?;
+    let left = expiry.duration_since(SystemTime::now()).unwrap_or_default();
+    (left < EXPIRY_WARNING).then_some(left.as_secs() / DAY.as_secs())
 }

@@ -172,17 +172,16 @@ pub async fn add_user(root: &Caller, user: &str, administrator: bool, patterns: 
 }
 
 async fn add_user_with(root: &Caller, user: &str, administrator: bool, permission: v1::Permission) {
-    let request = v1::AddUserRequest {
-        user: user.into(),
-        password: password_of(user),
-        administrator,
-        permission: Some(permission),
-        auth_methods: None,
-        ..Default::default()
-    };
+    let request =
+        v1::AddUserRequest { user: user.into(), administrator, permission: Some(permission), ..Default::default() };
+    add_requested_user(root, request).await;
+}
+
+async fn add_requested_user(root: &Caller, mut request: v1::AddUserRequest) {
+    request.password = password_of(&request.user);
     root.call("/dwell.v1.Users/AddUser", request.encode_to_vec()).await.unwrap();
     // This node is a follower, so it learns about the new user shortly after the leader does.
-    let caller = Caller::new(root.address, user);
+    let caller = Caller::new(root.address, &request.user);
     let status = || caller.refusal("/dwell.v1.Cluster/GetClusterStatus", Vec::new());
     tokio::time::timeout(DEADLINE, async {
         while status().await.is_some() {
@@ -194,8 +193,8 @@ async fn add_user_with(root: &Caller, user: &str, administrator: bool, permissio
 }
 
 /// Lists every RPC with a sample request and its required permissions. Each permission is a letter: `r` (read), `w`
-/// (write), `c` (configure), `m` (recall), `v` (view), `b` (browse) or `a` (administrator). An empty string means that
-/// any authenticated user may call the RPC.
+/// (write), `c` (configure), `m` (recall), `v` (view), `b` (browse), `k` (backup) or `a` (administrator). An empty
+/// string means that any authenticated user may call the RPC.
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let q = || "q".to_owned();
     let settings = v1::QueueSettings {
@@ -347,8 +346,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Cluster/GetErasureStatus", list(), "a"),
         ("Cluster/Scrub", list(), "a"),
         ("Cluster/CreateSnapshot", list(), "a"),
-        ("Backups/CreateBackup", list(), "a"),
-        ("Backups/GetBackupIndex", list(), "a"),
+        ("Backups/CreateBackup", list(), "k"),
+        ("Backups/GetBackupIndex", list(), "k"),
         ("TimeZones/GetTimeZones", list(), ""),
         ("TimeZones/LoadTimeZones", list(), "a"),
         // These requests have no valid node ID, so they change nothing.
@@ -437,6 +436,7 @@ async fn permissions_match_the_table() {
     add_user_with(&root, "mover", false, v1::Permission { recall: Some(anywhere()), ..Default::default() }).await;
     add_user_with(&root, "viewer", false, v1::Permission { view: anywhere(), ..Default::default() }).await;
     add_user_with(&root, "browser", false, v1::Permission { browse: anywhere(), ..Default::default() }).await;
+    add_requested_user(&root, v1::AddUserRequest { user: "backup".into(), backup: true, ..Default::default() }).await;
     let users = [
         ("viewer", "v"),
         ("browser", "vb"),
@@ -446,8 +446,9 @@ async fn permissions_match_the_table() {
         ("publisher", "vw"),
         ("mover", "vm"),
         ("configurer", "vc"),
-        ("administrator", "va"),
-        ("root", "vbrwmca"),
+        ("backup", "k"),
+        ("administrator", "vka"),
+        ("root", "vbrwmcka"),
     ];
 
     let nobody = Caller { authorization: None, ..root.clone() };

@@ -14,6 +14,8 @@ class UserInfo:
 
     name: str
     administrator: bool
+    backup: bool
+    """Whether the user can take backups without being an administrator."""
     has_password: bool
     configure: str
     """The pattern for resources that the user can declare, update and delete."""
@@ -35,6 +37,7 @@ def user_info(user: users_pb2.User, namespace: str) -> UserInfo:
     return UserInfo(
         name=user.name,
         administrator=user.administrator,
+        backup=user.backup,
         has_password=user.has_password,
         configure=may.configure,
         write=may.write,

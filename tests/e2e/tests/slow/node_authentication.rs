@@ -1,6 +1,6 @@
 //! Authentication with a node's certificate, alongside users with passwords and optional client certificates.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dwell_client::{
     Client, ClientOptions, ConsumeOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings,
@@ -26,6 +26,10 @@ struct Fixture {
 
 impl Fixture {
     async fn start(nodes: usize) -> Fixture {
+        Fixture::start_with(nodes, &[("DWELL_NODE_AUTHENTICATION", "true")]).await
+    }
+
+    async fn start_with(nodes: usize, settings: &[(&str, &str)]) -> Fixture {
         let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
         let password_file = directory.path().join("password");
         std::fs::write(&password_file, PASSWORD).unwrap();
@@ -36,10 +40,10 @@ impl Fixture {
             STEADY[0],
             STEADY[1],
             ("DWELL_AUTHENTICATION", "true"),
-            ("DWELL_NODE_AUTHENTICATION", "true"),
             ("DWELL_CLIENT_TLS_CERTIFICATE_REQUIRED", "false"),
             ("DWELL_INITIAL_PASSWORD_FILE", password_file.to_str().unwrap()),
         ]);
+        variables.extend(settings);
         let cluster = TestCluster::start_nodes(nodes, &variables).await.unwrap();
         let fixture = Fixture { cluster, authority, node_files, directory };
         known(&fixture.client(fixture.without_certificate().login("admin", PASSWORD))).await;
@@ -138,4 +142,79 @@ async fn other_credentials_never_authenticate_as_a_node() {
         let error = fixture.client(options).list_queues("").await.unwrap_err();
         assert!(matches!(error, Error::Unauthenticated(_)), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_node_authentication_a_node_certificate_manages_only_the_membership() {
+    let fixture = Fixture::start_with(3, &[("DWELL_NODE_MEMBERSHIP", "true")]).await;
+    let admin = fixture.client(fixture.without_certificate().login("admin", PASSWORD));
+    admin.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+    admin.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
+    let leader = leader_status(&admin).await.node_id;
+    let [front, leaving] = [1, 2].map(|step| fixture.cluster.node((leader + step - 1) % 3 + 1).unwrap());
+    let options = fixture.with_node_certificate().follow_leader(false);
+    let node = Client::connect_with([front.client_address()], options).unwrap();
+
+    for refused in [
+        node.add_user("intruder", Some(PASSWORD.into()), true, Permission::default(), None).await,
+        node.set_password("admin", PASSWORD).await.map(drop),
+        node.receive("jobs", 1, Duration::ZERO).await.map(drop),
+        node.publish_one(PublishMessage::new("jobs", "forged")).await.map(drop),
+        fixture.client(fixture.with_node_certificate()).create_backup(None).await.map(drop),
+    ] {
+        assert!(matches!(refused, Err(Error::PermissionDenied(_))), "{refused:?}");
+    }
+
+    // These are the calls with which a pod leaves and joins.
+    assert_eq!(node.list_namespaces().await.unwrap().len(), 2);
+    node.drain_node(leaving.id()).await.unwrap();
+    let is_drained = async || {
+        let nodes = node.placement().await.unwrap().nodes;
+        nodes.iter().any(|node| node.node_id == leaving.id() && node.replicas == 0)
+    };
+    until("the node is drained", is_drained).await;
+    node.remove_member(leaving.id()).await.unwrap();
+    node.add_member(leaving.id(), leaving.peer_address(), leaving.client_address(), READY_TIMEOUT).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `kubernetes` feature: `make test-cluster`"]
+async fn the_users_of_the_charts_jobs_can_do_their_jobs_and_nothing_else() {
+    let users = r#"[
+        { name = "dwell-backup", backup = true },
+        { name = "dwell-test", configure = "dwell-test-.*", write = "dwell-test-.*", read = "dwell-test-.*" }
+    ]"#;
+    let fixture = Fixture::start_with(1, &[("DWELL_CERTIFICATE_USERS", users)]).await;
+    let admin = fixture.client(fixture.without_certificate().login("admin", PASSWORD));
+    until("the users exist", async || admin.list_users().await.unwrap().len() == 3).await;
+    admin.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+    admin.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
+
+    let [backup, test] = ["dwell-backup", "dwell-test"].map(|user| fixture.client(fixture.with_certificate(user)));
+    for client in [&backup, &test] {
+        assert!(matches!(client.list_users().await, Err(Error::PermissionDenied(_))));
+        assert!(matches!(client.receive("jobs", 1, Duration::ZERO).await, Err(Error::PermissionDenied(_))));
+    }
+    assert!(matches!(test.create_backup(None).await, Err(Error::PermissionDenied(_))));
+
+    let path = fixture.directory.path().display();
+    let tls = |user: &str| {
+        format!("--tls-ca {path}/ca.pem --tls-certificate {path}/{user}/cert.pem --tls-key {path}/{user}/key.pem")
+    };
+    let shell = Shell { servers: fixture.cluster.client_addresses() };
+    shell.run_ok(&format!("pod test {}", tls("dwell-test"))).await;
+    let (code, created, error) =
+        shell.run(&format!("backup create --json --to {path}/backup {}", tls("dwell-backup"))).await;
+    assert!(code == Some(0) && created.contains("shop"), "{created}{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_warns_before_its_certificate_expires() {
+    let fixture = Fixture::start(1).await;
+    let log = fixture.cluster.node(1).unwrap().log_path();
+    let has_warned = async || std::fs::read_to_string(&log).unwrap().contains("days_left");
+    assert!(!has_warned().await);
+    let (authority, expiry) = (&fixture.authority, SystemTime::now() + Duration::from_secs(27 * 24 * 60 * 60));
+    authority.sign_until("dwell-node", &["127.0.0.1".into()], &[authority], expiry, fixture.directory.path()).unwrap();
+    until("the node warns", has_warned).await;
 }

@@ -195,6 +195,7 @@ fn user_of(user: UserRecord) -> v1::User {
         namespaces: user.namespaces.into_iter().map(|(name, given)| (name, permission_to_proto(given))).collect(),
         name: user.name,
         administrator: user.administrator,
+        backup: user.backup,
         has_password: !user.password_hash.is_empty(),
         permission: Some(permission_to_proto(user.permission)),
         created_at_ms: signed(user.created_at_ms),

@@ -66,6 +66,7 @@ pub fn add_user(request: v1::AddUserRequest, of_call: Option<String>) -> Checked
         when: PutUserWhen::New.into(),
         password_hash: None,
         administrator: Some(request.administrator),
+        backup: Some(request.backup),
         permission: Some(permission(request.permission)?),
         auth_methods: request.auth_methods.map(|given| auth_methods(Some(given))).transpose()?,
         namespace: permission_namespace(metadata::NAMESPACE, of_call)?,

@@ -36,6 +36,7 @@ class User:
         password: str = "",
         *,
         administrator: bool = False,
+        backup: bool = False,
         configure: str = "",
         write: str = "",
         read: str = "",
@@ -46,7 +47,7 @@ class User:
         """Creates the user.
 
         `password` must be 8 to 1024 bytes, or empty to disable password login. An administrator can manage the cluster
-        and its users.
+        and its users. `backup` allows taking backups, which contain all data, without being an administrator.
 
         Raises `AlreadyExists` if the user exists.
         """
@@ -57,6 +58,7 @@ class User:
             user=self.name,
             password=password,
             administrator=administrator,
+            backup=backup,
             permission=allowed,
         )
         await self._session.cluster.call(methods.ADD_USER, request, Idempotency.NOT_IDEMPOTENT)
