@@ -42,6 +42,8 @@ NONDETERMINISTIC = re.compile(
 RESTRICTED_VOLUMES = {
     "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "persistentVolumeClaim", "projected", "secret",
 }
+# The components that connect to the servers as users.
+CLIENTS = ("backup", "outbox", "test")
 
 MANIFESTS_HEAD = """\
 # A three-node cluster without Helm, generated from the chart by `make -C deploy manifests`.
@@ -108,8 +110,12 @@ REFUSED = [
     ({"tls": {"clientUsers": ["Not a name"]}}, "clientUsers"),
     ({"config": {"push_allow": ["public"]}}, "push_allow"),
     ({"outbox": {"enabled": True}}, "outbox.databaseSecret.name"),
-    ({"outbox": OUTBOX, "tls": {"existingSecret": "x"}}, "outbox.passwordSecret"),
+    ({"outbox": OUTBOX, "tls": {"existingSecret": "x", "clientCertificates": False}}, "outbox.passwordSecret"),
     ({"outbox": {**OUTBOX, "passwordSecret": "x"}, "tls": {"existingSecret": "x"}}, "require client certificates"),
+    ({"backup": {"url": "s3://a"}}, "repository.allowUnencrypted"),
+    ({"archive": {"url": "az://a"}}, "repository.allowUnencrypted"),
+    ({"backup": {"url": "s3://a"}, "repository": {"keySecret": "x"}, "tls": {"existingSecret": "x"}}, "backup.tlsSecret"),
+    ({"backup": {"url": "-"}}, "url"),
     ({"backup": {"keep": 0}}, "keep"),
     ({"backup": {"url": "bucket/path"}}, "url"),
     ({"archive": {"url": "s3://user:password@bucket/path"}}, "url"),
@@ -239,7 +245,7 @@ def check_pod(pod, findings, where):
         # Server-side apply rejects duplicate variables.
         findings.expect(len(names) == len(set(names)), f"{where} has duplicate environment variables: {names}")
         has_password = {"DWELL_PASSWORD", "DWELL_PASSWORD_FILE"} & set(names)
-        findings.expect(component(pod) == "outbox" or not has_password, f"{where} depends on a password")
+        findings.expect(component(pod) in CLIENTS or not has_password, f"{where} depends on a password")
 
 
 def seconds(duration):
@@ -334,9 +340,10 @@ def check_deterministic(findings):
 
 def check_reapply(findings):
     """Check that no immutable spec changes under the same name, and that scaling does not restart the servers."""
-    before = {place(document): document for document in documents(template("--set=backup.url=s3://a"))}
+    backups = "--set=backup.url=s3://a,repository.keySecret=key"
+    before = {place(document): document for document in documents(template(backups))}
     for change in ("replicaCount=5", "image.tag=next", "config.connections_max=50", "nodeSelector.pool=messaging"):
-        for document in documents(template(f"--set=backup.url=s3://a,{change}")):
+        for document in documents(template(f"{backups},{change}")):
             if document["kind"] in ("Job", "Pod") or change.startswith("replicaCount"):
                 old = before.get(place(document), document)
                 findings.expect(list(pods(old)) == list(pods(document)), f"{change} changes {place(document)}")
@@ -476,6 +483,43 @@ def check_repository(documents_of_case, findings):
                     "the network policy blocks the object store")
 
 
+def check_unencrypted(documents_of_case, findings):
+    """Check that the choice of an unencrypted bucket reaches the servers and the backup Job."""
+    [job] = [pod for document in documents_of_case for pod in pods(document) if component(pod) == "backup"]
+    findings.expect("--allow-unencrypted" in job["spec"]["initContainers"][0]["args"], "the backup Job needs a key")
+    findings.expect(settings(stateful_set(documents_of_case)).get("archive_allow_unencrypted"), "the archive needs a key")
+
+
+def private_secrets(pod):
+    """Return the Secrets of which a pod's `tls` volume has more than the CA certificate."""
+    secrets = [volume["secret"] for volume in pod["spec"].get("volumes", []) if volume["name"] == "tls"]
+    return [each["secretName"] for each in secrets if each.get("items") != [{"key": "ca.crt", "path": "ca.crt"}]]
+
+
+def check_job_users(cases, findings):
+    """Check that only the servers have the nodes' key, and that each Job has a user with only the rights it needs."""
+    for case, documents_of_case in cases.items():
+        node_key = set(private_secrets(stateful_set(documents_of_case)["spec"]["template"]))
+        holders = {component(pod) for each in documents_of_case for pod in pods(each) if node_key & set(private_secrets(pod))}
+        findings.expect(holders <= {"server"}, f"{case}: {holders} have the nodes' key")
+
+    queues = dict.fromkeys(["configure", "write", "read"], "dwell-test-.*")
+    users = settings(stateful_set(cases["production"]))["certificate_users"]
+    findings.expect(users == [{"name": "dwell-test", **queues}, {"name": "dwell-backup", "backup": True}], f"users: {users}")
+    by_component = {component(pod): pod for document in cases["production"] for pod in pods(document)}
+    for job in ("backup", "test"):
+        secret = f"dwell-client-dwell-{job}"
+        findings.expect(private_secrets(by_component[job]) == [secret], f"the {job} pod lacks its certificate")
+        issuers = {each["kind"] for each in cases["production"] if component(each) == "prepare" and secret in json.dumps(each)}
+        findings.expect(issuers == {"Job", "Role"}, f"the prepare Job cannot issue {secret}")
+    findings.expect("test" not in map(component, cases["cert-manager"]), "a test pod without credentials would fail")
+
+    for case, is_administrator in [("default", True), ("production", False)]:
+        found = settings(stateful_set(cases[case]))
+        findings.expect(found["node_authentication"] is is_administrator, f"{case}: wrong node_authentication")
+        findings.expect(found["node_membership"], f"{case}: the pods cannot join or leave")
+
+
 def check_push(cases, findings):
     """Check that the servers can reach push destinations only if some are allowed."""
     for case, allowed in [("integrations", ["*.example.com"]), ("default", None)]:
@@ -490,8 +534,7 @@ def check_outbox(cases, findings):
     for case, own in [("authentication", []), ("integrations", ["dwell-client-outbox"])]:
         objects = {place(document): document["spec"] for document in cases[case] if "spec" in document}
         pod, policy = objects["Deployment dwell-outbox"]["template"], objects["NetworkPolicy dwell-outbox"]
-        secrets = [volume["secret"] for volume in pod["spec"]["volumes"]]
-        private = [each["secretName"] for each in secrets if each.get("items") != [{"key": "ca.crt", "path": "ca.crt"}]]
+        private = private_secrets(pod)
         findings.expect(private == own, f"{case}: the relay mounts the keys of {private}")
         findings.expect("serviceAccountName" not in pod["spec"], f"{case}: the relay has a service account")
         findings.expect(policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items(),
@@ -570,6 +613,8 @@ def check():
     check_api_hidden(findings)
     check_api_exposed(cases, findings)
     check_repository(cases["restore"], findings)
+    check_unencrypted(cases["authentication"], findings)
+    check_job_users(cases, findings)
     check_push(cases, findings)
     check_outbox(cases, findings)
     check_readme(findings)

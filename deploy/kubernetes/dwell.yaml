@@ -249,6 +249,7 @@ spec:
           initial_password_file = "/etc/dwell/credentials/password"
           initial_user = "admin"
           node_authentication = true
+          node_membership = true
           peer_tls_ca_file = "/etc/dwell/tls/ca.crt"
           peer_tls_certificate_file = "/etc/dwell/tls/tls.crt"
           peer_tls_key_file = "/etc/dwell/tls/tls.key"

@@ -58,6 +58,35 @@ def test_certificates_are_reissued_without_a_restart(namespace, release, traffic
     assert (namespace.secret("dwell-tls")["ca.crt"], release.containers()) == before
 
 
+def test_an_upgrade_renews_certificates_that_expire_soon(namespace, release, traffic, tmp_path):
+    release.install()
+    for name, prefix in [("dwell-ca", "ca"), ("dwell-tls", "node")]:
+        for extension in ("crt", "key"):
+            (tmp_path / f"{prefix}.{extension}").write_text(namespace.secret(name)[f"tls.{extension}"])
+    x509 = ("openssl", "x509", "-copy_extensions", "copy")
+    request = run(*x509, "-x509toreq", "-in", "node.crt", "-signkey", "node.key", cwd=tmp_path)
+    ending = run(*x509, "-req", "-CA", "ca.crt", "-CAkey", "ca.key", "-days", "20", stdin=request, cwd=tmp_path)
+    namespace.kubectl("patch", "secret/dwell-tls", "--patch", json.dumps({"stringData": {"tls.crt": ending}}))
+    before = namespace.secret("dwell-tls")["ca.crt"], release.containers()
+    with traffic, traffic.step("renew"):
+        wait_until_certificate_is_served(namespace, release)
+        wait_for("the warning", lambda: "days_left" in namespace.kubectl("logs", "dwell-0"))
+        namespace.helm("upgrade", "dwell", release.chart, "--reuse-values", "--timeout=90s")
+        renewed = wait_until_certificate_is_served(namespace, release)
+        run("openssl", "x509", "-checkend", str(360 * 86400), stdin=renewed)
+        namespace.helm("test", "dwell", "--timeout=60s")
+    assert (namespace.secret("dwell-tls")["ca.crt"], release.containers()) == before
+
+
+def test_pods_join_and_leave_without_node_authentication(namespace, release):
+    release.install({"config": {"node_authentication": False}})
+    assert "lacks the administrator role" in failure(release.dwell, "user", "list")
+    namespace.helm("test", "dwell", "--timeout=60s")
+    for replicas in (4, 3):
+        release.upgrade({"replicaCount": replicas})
+        release.wait_healthy(replicas)
+
+
 def test_tls_and_authentication_can_be_enabled_only_while_no_pods_run(namespace, release, traffic):
     def security(enabled):
         return {"insecure": not enabled, "tls": {"enabled": enabled}, "authentication": {"enabled": enabled}}

@@ -77,7 +77,8 @@ outbox:
     limits:
       memory: 512Mi
 
-# Node settings, such as `snapshot_log_entries: 50000`. See docs/reference/configuration.md.
+# Node settings, such as `snapshot_log_entries: 50000`. See docs/reference/configuration.md. With
+# `node_authentication: false`, the servers' certificate can only manage the membership, and is not an administrator.
 config: {}
 # Additional environment variables for the servers and the prepare and backup Jobs, such as RUST_LOG.
 extraEnv: []
@@ -109,6 +110,8 @@ repository:
   workloadIdentity: false
   # A Secret whose entry `key` encrypts the repositories. Keep a copy outside this Kubernetes cluster.
   keySecret: ""
+  # Allow a bucket without `keySecret`. Anyone who can read it gets the messages, password hashes and signing secrets.
+  allowUnencrypted: false
 
 archive:
   # Upload the log to this repository every few seconds. Each cluster, including a restored one, needs its own URL.
@@ -120,6 +123,17 @@ backup:
   schedule: "17 2 * * *"
   # Number of this cluster's backups to keep.
   keep: 7
+  # If the chart generates the certificates, it creates this user, who can only take backups, and its certificate.
+  user: dwell-backup
+  # Otherwise, add the user, and name a Secret with its tls.crt, tls.key and ca.crt, or one with its `password`.
+  tlsSecret: ""
+  passwordSecret: ""
+
+# The credentials of `helm test`, as for `backup`. The user can use only the queues dwell-test-*.
+test:
+  user: dwell-test
+  tlsSecret: ""
+  passwordSecret: ""
 
 # Bootstrap a new, paused cluster from an archive or a backup. An existing cluster is not affected.
 restore:
@@ -176,7 +190,8 @@ tls:
   # Enable TLS for client and peer connections.
   enabled: true
   # Name of a Secret with tls.crt, tls.key and ca.crt. If this is empty and cert-manager is disabled, the chart
-  # generates a Secret with a CA certificate and one certificate for all pods, valid for ten years.
+  # generates a Secret with a CA certificate and one certificate for all servers. That is valid for a year, and an
+  # upgrade in its last 90 days renews it.
   existingSecret: ""
   # Additional DNS names and IP addresses for a generated or cert-manager certificate, such as a load balancer's.
   extraNames: []

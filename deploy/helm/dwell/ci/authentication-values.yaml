@@ -17,3 +17,12 @@ outbox:
   databaseSecret:
     name: shop-database
   passwordSecret: outbox-password
+repository:
+  allowUnencrypted: true
+archive:
+  url: s3://example/archive
+backup:
+  url: s3://example/backups
+  passwordSecret: backup-password
+test:
+  passwordSecret: test-password

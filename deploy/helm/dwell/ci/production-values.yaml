@@ -7,6 +7,7 @@ image:
 imagePullSecrets:
   - name: registry
 config:
+  node_authentication: false
   otlp_endpoint: http://collector.observability:4317
   state_memory_bytes: 1073741824
   snapshot_log_bytes: 4294967296
@@ -72,6 +73,7 @@ tls:
   extraNames: [dwell.example.com, 192.0.2.10]
 repository:
   workloadIdentity: true
+  keySecret: dwell-repository-key
 archive:
   url: gs://example/archive
 backup:

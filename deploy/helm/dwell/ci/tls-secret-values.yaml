@@ -2,3 +2,5 @@
 tls:
   enabled: true
   existingSecret: dwell-certificates
+test:
+  tlsSecret: test-certificate

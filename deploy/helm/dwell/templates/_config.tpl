@@ -19,7 +19,11 @@
 {{- with .Values.authentication -}}
   {{- if .enabled -}}
     {{- $_ := set $settings "authentication" true -}}
-    {{- $_ := set $settings "node_authentication" true -}}
+    {{- if not (kindIs "bool" $.Values.config.node_authentication) -}}
+      {{- $_ := set $settings "node_authentication" true -}}
+    {{- end -}}
+    {{- /* The pods join and leave with their certificate, even if it is not an administrator's. */ -}}
+    {{- $_ := set $settings "node_membership" true -}}
     {{- $_ := set $settings "initial_user" .initialUser -}}
     {{- $_ := set $settings "initial_password_file" "/etc/dwell/credentials/password" -}}
   {{- else -}}
@@ -51,6 +55,9 @@
   {{- with include "dwell.repositoryKeyFile" $ -}}
     {{- $_ := set $settings "archive_key_file" . -}}
   {{- end -}}
+  {{- if $.Values.repository.allowUnencrypted -}}
+    {{- $_ := set $settings "archive_allow_unencrypted" true -}}
+  {{- end -}}
 {{- end -}}
 {{- range $key, $value := .Values.config -}}
   {{- /* A null value unsets the setting. */ -}}
@@ -64,6 +71,12 @@
 {{- /* Avoid Helm's toToml, which writes integers as floats. */ -}}
 {{- range $key, $value := $settings }}
 {{ $key }} = {{ if kindIs "float64" $value }}{{ int64 $value }}{{ else }}{{ toJson $value }}{{ end }}
+{{- end -}}
+{{- range include "dwell.jobUsers" . | fromJsonArray }}
+[[certificate_users]]
+{{- range $key, $value := . }}
+{{ $key }} = {{ toJson $value }}
+{{- end -}}
 {{- end -}}
 {{- range .Values.authentication.oidc.groups }}
 [[oidc_groups]]

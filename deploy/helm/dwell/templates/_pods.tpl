@@ -53,14 +53,7 @@ resources:
   {{- toYaml .Values.jobResources | nindent 2 }}
 {{- end -}}
 
-{{/* The environment of a command that connects through the Service. */}}
-{{- define "dwell.taskEnv" -}}
-- name: DWELL_SERVER
-  value: {{ include "dwell.serviceHost" . }}:7600
-{{- include "dwell.tlsEnv" . }}
-{{- end -}}
-
-{{/* Commands in pods authenticate with the node certificate, so they do not depend on any user's password. */}}
+{{/* The variables that give a command the certificate in the `tls` volume. */}}
 {{- define "dwell.tlsEnv" -}}
 {{- if .Values.tls.enabled }}
 - name: DWELL_TLS_CA

@@ -40,7 +40,7 @@
 {{- fail "authentication.jwks: issuer and audience are required when configMap is set" -}}
 {{- end -}}
 {{- end -}}
-{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "join_hosts" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" "oidc_issuer" "oidc_client_id" "oidc_redirect_url" "oidc_groups" "archive_url" "push_allow" -}}
+{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "join_hosts" "authentication" "node_membership" "certificate_users" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" "oidc_issuer" "oidc_client_id" "oidc_redirect_url" "oidc_groups" "archive_url" "archive_allow_unencrypted" "push_allow" -}}
 {{- if hasKey $.Values.config $key -}}
 {{- fail (printf "config.%s is managed by the chart; remove it from your values" $key) -}}
 {{- end -}}
@@ -77,6 +77,13 @@
 {{- end -}}
 {{- if and .url (eq (trimSuffix "/" .url) (trimSuffix "/" ($.Values.archive.url | default ""))) -}}
 {{- fail "archive.url must differ from restore.url, because a restored cluster writes a new archive" -}}
+{{- end -}}
+{{- end -}}
+{{- range $section := list "archive" "backup" -}}
+{{- $url := (get $.Values $section | default dict).url | default "" -}}
+{{- $hasKey := or $.Values.repository.keySecret (and (eq $section "archive") $.Values.config.archive_key_file) -}}
+{{- if and (regexMatch "^(s3|gs|az)://" $url) (not (or $hasKey $.Values.repository.allowUnencrypted)) -}}
+{{- fail (printf "%s.url is a bucket, and anyone who can read it would get the messages, password hashes and signing secrets; set repository.keySecret, or set `repository.allowUnencrypted: true`" $section) -}}
 {{- end -}}
 {{- end -}}
 {{- /* On the data volume, each pod would have its own part of the repository, and lose it with the data. */ -}}

@@ -2,7 +2,7 @@
 {{ include "dwell.taskContainer" . }}
 {{- include "dwell.repositoryEnvFrom" . }}
 env:
-  {{- include "dwell.taskEnv" . | nindent 2 }}
+  {{- include "dwell.clientEnv" (list . "backup") | nindent 2 }}
   {{- with .Values.extraEnv }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
@@ -13,6 +13,7 @@ volumeMounts:
 {{- end -}}
 
 {{- if .Values.backup.url }}
+{{- include "dwell.checkClient" (list . "backup") }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -50,6 +51,9 @@ spec:
                 {{- with include "dwell.repositoryKeyFile" . }}
                 - --key-file={{ . }}
                 {{- end }}
+                {{- if .Values.repository.allowUnencrypted }}
+                - --allow-unencrypted
+                {{- end }}
           containers:
             - name: prune
               {{- include "dwell.backupContainer" . | nindent 14 }}
@@ -61,7 +65,7 @@ spec:
                 {{- with include "dwell.repositoryKeyFile" . }}
                 - --key-file={{ . }}
                 {{- end }}
-          {{- with print (include "dwell.tlsVolume" .) (include "dwell.repositoryVolumes" .) | trim }}
+          {{- with print (include "dwell.clientTlsVolume" (list . "backup")) (include "dwell.repositoryVolumes" .) | trim }}
           volumes:
             {{- . | nindent 12 }}
           {{- end }}

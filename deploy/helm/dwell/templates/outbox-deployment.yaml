@@ -1,7 +1,6 @@
 {{- if .Values.outbox.enabled }}
 {{- include "dwell.checkOutbox" . }}
 {{- $outbox := .Values.outbox }}
-{{- $certificate := include "dwell.outboxTlsSecret" . }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -29,25 +28,9 @@ spec:
             - outbox
             - --log-format=json
           env:
-            - name: DWELL_SERVER
-              value: {{ include "dwell.serviceHost" . }}:7600
+            {{- include "dwell.clientEnv" (list . "outbox") | nindent 12 }}
             - name: DWELL_NAMESPACE
               value: {{ $outbox.namespace | quote }}
-            {{- if $certificate }}
-            {{- include "dwell.tlsEnv" . | trim | nindent 12 }}
-            {{- else if .Values.tls.enabled }}
-            - name: DWELL_TLS_CA
-              value: /etc/dwell/tls/ca.crt
-            {{- end }}
-            {{- with $outbox.passwordSecret }}
-            - name: DWELL_USER
-              value: {{ $outbox.user | quote }}
-            - name: DWELL_PASSWORD
-              valueFrom:
-                secretKeyRef:
-                  name: {{ . | quote }}
-                  key: password
-            {{- end }}
             - name: DWELL_OUTBOX_DATABASE_URL
               valueFrom:
                 secretKeyRef:
@@ -81,17 +64,7 @@ spec:
               readOnly: true
             {{- end }}
       volumes:
-        {{- if .Values.tls.enabled }}
-        - name: tls
-          secret:
-            defaultMode: 0440
-            {{- if $certificate }}
-            secretName: {{ $certificate | quote }}
-            {{- else }}
-            secretName: {{ include "dwell.tlsSecret" . }}
-            items: [{key: ca.crt, path: ca.crt}]
-            {{- end }}
-        {{- end }}
+        {{- include "dwell.clientTlsVolume" (list . "outbox") | trim | nindent 8 }}
         {{- with $outbox.databaseCaSecret }}
         - name: database
           secret:

@@ -5,15 +5,16 @@ containers:
     {{- include "dwell.taskContainer" . | nindent 4 }}
     args: [pod, test]
     env:
-      {{- include "dwell.taskEnv" . | nindent 6 }}
+      {{- include "dwell.clientEnv" (list . "test") | nindent 6 }}
 {{- if .Values.tls.enabled }}
     volumeMounts:
       {{- include "dwell.tlsMount" . | trim | nindent 6 }}
 volumes:
-  {{- include "dwell.tlsVolume" . | trim | nindent 2 }}
+  {{- include "dwell.clientTlsVolume" (list . "test") | trim | nindent 2 }}
 {{- end }}
 {{- end -}}
 
+{{- if not (include "dwell.clientProblem" (list . "test")) -}}
 {{- /* `kubectl apply` treats a test as an ordinary Pod, whose spec is immutable. Each spec therefore has its own name. */ -}}
 {{- $spec := include "dwell.testSpec" . -}}
 apiVersion: v1
@@ -29,3 +30,4 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   {{- $spec | nindent 2 }}
+{{- end }}
