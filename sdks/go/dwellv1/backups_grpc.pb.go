@@ -30,6 +30,8 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Creates backups of a running cluster. Each call is handled by the node that receives it and is never forwarded.
+//
+// Requires the backup or administrator role if authentication is enabled.
 type BackupsClient interface {
 	// Returns the current log index. A backup that covers this index contains every write confirmed before the call.
 	//
@@ -93,6 +95,8 @@ type Backups_CreateBackupClient = grpc.ServerStreamingClient[CreateBackupRespons
 // for forward compatibility.
 //
 // Creates backups of a running cluster. Each call is handled by the node that receives it and is never forwarded.
+//
+// Requires the backup or administrator role if authentication is enabled.
 type BackupsServer interface {
 	// Returns the current log index. A backup that covers this index contains every write confirmed before the call.
 	//

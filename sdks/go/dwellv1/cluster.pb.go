@@ -941,9 +941,12 @@ func (*RequestErasureRequest) Descriptor() ([]byte, []int) {
 type RequestErasureResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The ID of the request. IDs increase, and a request includes all earlier ones.
-	RequestId     uint64 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId uint64 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The time until which the archive may keep the deleted data, in milliseconds since the Unix epoch, provided that its
+	// store stays reachable. Unset if the cluster has no archive.
+	ArchivedUntilMs *int64 `protobuf:"varint,2,opt,name=archived_until_ms,json=archivedUntilMs,proto3,oneof" json:"archived_until_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RequestErasureResponse) Reset() {
@@ -979,6 +982,13 @@ func (*RequestErasureResponse) Descriptor() ([]byte, []int) {
 func (x *RequestErasureResponse) GetRequestId() uint64 {
 	if x != nil {
 		return x.RequestId
+	}
+	return 0
+}
+
+func (x *RequestErasureResponse) GetArchivedUntilMs() int64 {
+	if x != nil && x.ArchivedUntilMs != nil {
+		return *x.ArchivedUntilMs
 	}
 	return 0
 }
@@ -2017,10 +2027,12 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12\x1c\n" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12&\n" +
 	"\x0fconnected_at_ms\x18\a \x01(\x03R\rconnectedAtMs\"\x17\n" +
-	"\x15RequestErasureRequest\"7\n" +
+	"\x15RequestErasureRequest\"~\n" +
 	"\x16RequestErasureResponse\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\x04R\trequestId\"\x19\n" +
+	"request_id\x18\x01 \x01(\x04R\trequestId\x12/\n" +
+	"\x11archived_until_ms\x18\x02 \x01(\x03H\x00R\x0farchivedUntilMs\x88\x01\x01B\x14\n" +
+	"\x12_archived_until_ms\"\x19\n" +
 	"\x17GetErasureStatusRequest\"\x98\x01\n" +
 	"\x18GetErasureStatusResponse\x12.\n" +
 	"\x13received_request_id\x18\x01 \x01(\x04R\x11receivedRequestId\x120\n" +
@@ -2218,6 +2230,7 @@ func file_dwell_v1_cluster_proto_init() {
 	}
 	file_dwell_v1_cluster_proto_msgTypes[4].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[6].OneofWrappers = []any{}
+	file_dwell_v1_cluster_proto_msgTypes[14].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[21].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[24].OneofWrappers = []any{}

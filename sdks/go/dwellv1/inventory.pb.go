@@ -462,7 +462,11 @@ type Target struct {
 	Revoke bool `protobuf:"varint,4,opt,name=revoke,proto3" json:"revoke,omitempty"`
 	// A pagination cursor for use with `message_id`. Only messages with a sequence number above this value match. If a
 	// response has `has_more` set, pass the sequence number of its last message to continue.
-	After         uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
+	After uint64 `protobuf:"varint,5,opt,name=after,proto3" json:"after,omitempty"`
+	// If true, a recall also deletes the history of the selected jobs, with their IDs, errors and stack traces, whatever
+	// its outcome. This includes jobs that have already left the queue, and their history in the queues that they were
+	// dead-lettered or moved through. It requires permission to recall in those queues too. Other operations reject it.
+	ForgetHistory bool `protobuf:"varint,7,opt,name=forget_history,json=forgetHistory,proto3" json:"forget_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -543,6 +547,13 @@ func (x *Target) GetAfter() uint64 {
 	return 0
 }
 
+func (x *Target) GetForgetHistory() bool {
+	if x != nil {
+		return x.ForgetHistory
+	}
+	return false
+}
+
 type isTarget_By interface {
 	isTarget_By()
 }
@@ -618,6 +629,9 @@ type Selection struct {
 	// Unless `all` is set, a filter without conditions fails with `INVALID_ARGUMENT`, so that an accidentally empty
 	// filter cannot select every message. Values that exclude nothing do not count as conditions: an empty header map,
 	// a list of states that includes scheduled, ready and leased, or priorities 0 to 255.
+	//
+	// A condition on the ID's prefix, the headers or the error group also requires permission to browse the queue, because
+	// the counts would reveal them.
 	Filter *Filter `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
 	// If true, leased messages are included and their leases are revoked. They are counted in
 	// `MutationProgress.revoked`, and streaming consumers receive `Revoked`.
@@ -632,7 +646,10 @@ type Selection struct {
 	AllQueues bool `protobuf:"varint,6,opt,name=all_queues,json=allQueues,proto3" json:"all_queues,omitempty"`
 	// Up to 1,000 messages, in any queues of the call's namespace. The filter is then optional, and all states match by
 	// default. Check `MutationProgress.not_found`. Cannot be combined with `all`.
-	Handles       []*Handle `protobuf:"bytes,7,rep,name=handles,proto3" json:"handles,omitempty"`
+	Handles []*Handle `protobuf:"bytes,7,rep,name=handles,proto3" json:"handles,omitempty"`
+	// If true, a recall also deletes the history of the matching jobs. See `Target.forget_history`. A filter matches only
+	// messages that are still stored. Cannot be combined with both `handles` and `filter`.
+	ForgetHistory bool `protobuf:"varint,8,opt,name=forget_history,json=forgetHistory,proto3" json:"forget_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -714,6 +731,13 @@ func (x *Selection) GetHandles() []*Handle {
 		return x.Handles
 	}
 	return nil
+}
+
+func (x *Selection) GetForgetHistory() bool {
+	if x != nil {
+		return x.ForgetHistory
+	}
+	return false
 }
 
 // A message filter. A message matches if it meets all conditions.
@@ -1590,7 +1614,7 @@ type MutationProgress struct {
 	// failed jobs in a retry.
 	NotFound uint64 `protobuf:"varint,15,opt,name=not_found,json=notFound,proto3" json:"not_found,omitempty"`
 	// With `Selection.all_queues`, the number of non-empty queues that were skipped because the user may see them, but
-	// not recall from them.
+	// not recall from them, or not browse them if the filter requires that.
 	QueuesDenied uint64 `protobuf:"varint,16,opt,name=queues_denied,json=queuesDenied,proto3" json:"queues_denied,omitempty"`
 	// True if matches may have been missed, because messages moved between queues or were replaced meanwhile.
 	MayBeIncomplete bool `protobuf:"varint,17,opt,name=may_be_incomplete,json=mayBeIncomplete,proto3" json:"may_be_incomplete,omitempty"`
@@ -4292,17 +4316,18 @@ var File_dwell_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\n" +
-	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xae\x01\n" +
+	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xd5\x01\n" +
 	"\x06Target\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x123\n" +
 	"\tsequences\x18\x02 \x01(\v2\x13.dwell.v1.SequencesH\x00R\tsequences\x12\x1f\n" +
 	"\n" +
 	"message_id\x18\x03 \x01(\tH\x00R\tmessageId\x12\x16\n" +
 	"\x06revoke\x18\x04 \x01(\bR\x06revoke\x12\x14\n" +
-	"\x05after\x18\x05 \x01(\x04R\x05afterB\x04\n" +
+	"\x05after\x18\x05 \x01(\x04R\x05after\x12%\n" +
+	"\x0eforget_history\x18\a \x01(\bR\rforgetHistoryB\x04\n" +
 	"\x02byJ\x04\b\x06\x10\a\")\n" +
 	"\tSequences\x12\x1c\n" +
-	"\tsequences\x18\x01 \x03(\x04R\tsequences\"\xd9\x01\n" +
+	"\tsequences\x18\x01 \x03(\x04R\tsequences\"\x80\x02\n" +
 	"\tSelection\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
 	"\x06filter\x18\x02 \x01(\v2\x10.dwell.v1.FilterR\x06filter\x12\x16\n" +
@@ -4311,7 +4336,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12\x1d\n" +
 	"\n" +
 	"all_queues\x18\x06 \x01(\bR\tallQueues\x12*\n" +
-	"\ahandles\x18\a \x03(\v2\x10.dwell.v1.HandleR\ahandles\"\xbd\x04\n" +
+	"\ahandles\x18\a \x03(\v2\x10.dwell.v1.HandleR\ahandles\x12%\n" +
+	"\x0eforget_history\x18\b \x01(\bR\rforgetHistory\"\xbd\x04\n" +
 	"\x06Filter\x12.\n" +
 	"\x06states\x18\x01 \x03(\x0e2\x16.dwell.v1.MessageStateR\x06states\x12*\n" +
 	"\x11message_id_prefix\x18\b \x01(\tR\x0fmessageIdPrefix\x12\x1d\n" +

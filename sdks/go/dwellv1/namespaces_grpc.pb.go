@@ -94,7 +94,7 @@ type NamespacesClient interface {
 	DeleteNamespace(ctx context.Context, in *DeleteNamespaceRequest, opts ...grpc.CallOption) (*DeleteNamespaceResponse, error)
 	// Gets a namespace's settings, placement and usage. See `Namespace.usage_hidden`.
 	DescribeNamespace(ctx context.Context, in *DescribeNamespaceRequest, opts ...grpc.CallOption) (*DescribeNamespaceResponse, error)
-	// Lists namespaces, including `default`, ordered by name. Users other than administrators see only `default` and the
+	// Lists namespaces, including `default`, ordered by name. Users without a role see only `default` and the
 	// namespaces in which they have a permission.
 	ListNamespaces(ctx context.Context, in *ListNamespacesRequest, opts ...grpc.CallOption) (*ListNamespacesResponse, error)
 	// Returns whether the namespace that the `dwell-namespace` metadata selects is paused, and what is overdue in it.
@@ -288,7 +288,7 @@ type NamespacesServer interface {
 	DeleteNamespace(context.Context, *DeleteNamespaceRequest) (*DeleteNamespaceResponse, error)
 	// Gets a namespace's settings, placement and usage. See `Namespace.usage_hidden`.
 	DescribeNamespace(context.Context, *DescribeNamespaceRequest) (*DescribeNamespaceResponse, error)
-	// Lists namespaces, including `default`, ordered by name. Users other than administrators see only `default` and the
+	// Lists namespaces, including `default`, ordered by name. Users without a role see only `default` and the
 	// namespaces in which they have a permission.
 	ListNamespaces(context.Context, *ListNamespacesRequest) (*ListNamespacesResponse, error)
 	// Returns whether the namespace that the `dwell-namespace` metadata selects is paused, and what is overdue in it.

@@ -782,8 +782,11 @@ type PushSettings struct {
 	// If true, a secret that is replaced keeps signing requests beside the new one. Set it together with the new
 	// `secret` to start a rotation, and clear it to end the rotation.
 	KeepPreviousSecret bool `protobuf:"varint,7,opt,name=keep_previous_secret,json=keepPreviousSecret,proto3" json:"keep_previous_secret,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Write-only. If true, an update makes the caller the `Queue.push_owner` even if `url` is unchanged, which restarts
+	// a suspended push. Check the URL first. Declarations ignore it.
+	TakeOwnership bool `protobuf:"varint,8,opt,name=take_ownership,json=takeOwnership,proto3" json:"take_ownership,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PushSettings) Reset() {
@@ -861,6 +864,13 @@ func (x *PushSettings) GetSecret() string {
 func (x *PushSettings) GetKeepPreviousSecret() bool {
 	if x != nil {
 		return x.KeepPreviousSecret
+	}
+	return false
+}
+
+func (x *PushSettings) GetTakeOwnership() bool {
+	if x != nil {
+		return x.TakeOwnership
 	}
 	return false
 }
@@ -1587,8 +1597,8 @@ type Queue struct {
 	Rates *QueueRates `protobuf:"bytes,38,opt,name=rates,proto3" json:"rates,omitempty"`
 	// True if the queue has a `PushSettings.secret`.
 	PushSigned bool `protobuf:"varint,39,opt,name=push_signed,json=pushSigned,proto3" json:"push_signed,omitempty"`
-	// The user who last set `QueueSettings.push`, or empty if authentication was disabled. Messages are pushed only while
-	// this user has read permission on the queue.
+	// The user who set the push URL, or empty if authentication was disabled. Push is suspended while this user lacks
+	// read permission on the queue, or has been removed. A later user of the same name is not the owner.
 	PushOwner string `protobuf:"bytes,40,opt,name=push_owner,json=pushOwner,proto3" json:"push_owner,omitempty"`
 	// The ID that distinguishes the queue from earlier and later queues with its name. Never 0.
 	//
@@ -2469,7 +2479,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistory\x120\n" +
 	"\x06failed\x18\x1e \x01(\v2\x18.dwell.v1.FailedSettingsR\x06failed\x12*\n" +
 	"\x04push\x18\x1f \x01(\v2\x16.dwell.v1.PushSettingsR\x04pushB\x0f\n" +
-	"\r_priority_maxJ\x04\b\x02\x10\x03\"\x86\x02\n" +
+	"\r_priority_maxJ\x04\b\x02\x10\x03\"\xad\x02\n" +
 	"\fPushSettings\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12 \n" +
 	"\vconcurrency\x18\x02 \x01(\rR\vconcurrency\x12\x1d\n" +
@@ -2478,7 +2488,8 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x06format\x18\x04 \x01(\x0e2\x14.dwell.v1.PushFormatR\x06format\x12+\n" +
 	"\x12retry_after_max_ms\x18\x05 \x01(\x03R\x0fretryAfterMaxMs\x12\x16\n" +
 	"\x06secret\x18\x06 \x01(\tR\x06secret\x120\n" +
-	"\x14keep_previous_secret\x18\a \x01(\bR\x12keepPreviousSecret\"j\n" +
+	"\x14keep_previous_secret\x18\a \x01(\bR\x12keepPreviousSecret\x12%\n" +
+	"\x0etake_ownership\x18\b \x01(\bR\rtakeOwnership\"j\n" +
 	"\x0eFailedSettings\x12\x18\n" +
 	"\adiscard\x18\x01 \x01(\bR\adiscard\x12!\n" +
 	"\fretention_ms\x18\x02 \x01(\x03R\vretentionMs\x12\x1b\n" +

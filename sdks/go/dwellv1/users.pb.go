@@ -199,8 +199,10 @@ type AddUserRequest struct {
 	// A password hash exported from RabbitMQ, as an alternative to `password`. The format is `base64(salt + sha256(salt +
 	// password))`, with a 4-byte salt. Like a password, this value is hashed with Argon2id before it is stored.
 	RabbitmqPasswordHash string `protobuf:"bytes,6,opt,name=rabbitmq_password_hash,json=rabbitmqPasswordHash,proto3" json:"rabbitmq_password_hash,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Whether the user can take backups without being an administrator. A backup contains all data.
+	Backup        bool `protobuf:"varint,7,opt,name=backup,proto3" json:"backup,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AddUserRequest) Reset() {
@@ -273,6 +275,13 @@ func (x *AddUserRequest) GetRabbitmqPasswordHash() string {
 		return x.RabbitmqPasswordHash
 	}
 	return ""
+}
+
+func (x *AddUserRequest) GetBackup() bool {
+	if x != nil {
+		return x.Backup
+	}
+	return false
 }
 
 // Response message for `Users.AddUser`.
@@ -365,7 +374,7 @@ type RemoveUserResponse struct {
 	Queues uint32 `protobuf:"varint,1,opt,name=queues,proto3" json:"queues,omitempty"`
 	// The number of exchanges declared by the removed user. These exchanges are not deleted.
 	Exchanges uint32 `protobuf:"varint,2,opt,name=exchanges,proto3" json:"exchanges,omitempty"`
-	// The number of schedules declared by the removed user. These schedules are not deleted, but they no longer fire.
+	// The number of schedules declared by the removed user. These schedules are not deleted, but they are suspended.
 	Schedules uint32 `protobuf:"varint,3,opt,name=schedules,proto3" json:"schedules,omitempty"`
 	// The nodes that have not confirmed the change. They may honor the old access until they reach the leader again.
 	UnconfirmedNodeIds []uint64 `protobuf:"varint,4,rep,packed,name=unconfirmed_node_ids,json=unconfirmedNodeIds,proto3" json:"unconfirmed_node_ids,omitempty"`
@@ -1199,6 +1208,8 @@ type User struct {
 	AuthMethods *AuthMethods `protobuf:"bytes,6,opt,name=auth_methods,json=authMethods,proto3" json:"auth_methods,omitempty"`
 	// The user's permissions in other namespaces, keyed by namespace name.
 	Namespaces map[string]*Permission `protobuf:"bytes,7,rep,name=namespaces,proto3" json:"namespaces,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Whether the user can take backups without being an administrator.
+	Backup bool `protobuf:"varint,8,opt,name=backup,proto3" json:"backup,omitempty"`
 	// The identity provider that manages the user through single sign-on, or empty for a local user. Such a user can be
 	// removed, but any other change fails with `FAILED_PRECONDITION`.
 	OidcIssuer string `protobuf:"bytes,15,opt,name=oidc_issuer,json=oidcIssuer,proto3" json:"oidc_issuer,omitempty"`
@@ -1287,6 +1298,13 @@ func (x *User) GetNamespaces() map[string]*Permission {
 	return nil
 }
 
+func (x *User) GetBackup() bool {
+	if x != nil {
+		return x.Backup
+	}
+	return false
+}
+
 func (x *User) GetOidcIssuer() string {
 	if x != nil {
 		return x.OidcIssuer
@@ -1318,7 +1336,7 @@ const file_dwell_v1_users_proto_rawDesc = "" +
 	"\vAuthMethods\x12\x1a\n" +
 	"\bpassword\x18\x01 \x01(\bR\bpassword\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\bR\x05token\x12 \n" +
-	"\vcertificate\x18\x03 \x01(\bR\vcertificate\"\x8c\x02\n" +
+	"\vcertificate\x18\x03 \x01(\bR\vcertificate\"\xa4\x02\n" +
 	"\x0eAddUserRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12$\n" +
@@ -1327,7 +1345,8 @@ const file_dwell_v1_users_proto_rawDesc = "" +
 	"permission\x18\x04 \x01(\v2\x14.dwell.v1.PermissionR\n" +
 	"permission\x128\n" +
 	"\fauth_methods\x18\x05 \x01(\v2\x15.dwell.v1.AuthMethodsR\vauthMethods\x124\n" +
-	"\x16rabbitmq_password_hash\x18\x06 \x01(\tR\x14rabbitmqPasswordHash\"\x11\n" +
+	"\x16rabbitmq_password_hash\x18\x06 \x01(\tR\x14rabbitmqPasswordHash\x12\x16\n" +
+	"\x06backup\x18\a \x01(\bR\x06backup\"\x11\n" +
 	"\x0fAddUserResponse\"'\n" +
 	"\x11RemoveUserRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\"\x9a\x01\n" +
@@ -1385,7 +1404,7 @@ const file_dwell_v1_users_proto_rawDesc = "" +
 	"\rcreated_at_ms\x18\x05 \x01(\x03R\vcreatedAtMs\x12\x1c\n" +
 	"\n" +
 	"used_at_ms\x18\x06 \x01(\x03R\busedAtMs\x12\"\n" +
-	"\rexpires_at_ms\x18\a \x01(\x03R\vexpiresAtMs\"\xd0\x03\n" +
+	"\rexpires_at_ms\x18\a \x01(\x03R\vexpiresAtMs\"\xe8\x03\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12$\n" +
 	"\radministrator\x18\x02 \x01(\bR\radministrator\x12!\n" +
@@ -1397,7 +1416,8 @@ const file_dwell_v1_users_proto_rawDesc = "" +
 	"\fauth_methods\x18\x06 \x01(\v2\x15.dwell.v1.AuthMethodsR\vauthMethods\x12>\n" +
 	"\n" +
 	"namespaces\x18\a \x03(\v2\x1e.dwell.v1.User.NamespacesEntryR\n" +
-	"namespaces\x12\x1f\n" +
+	"namespaces\x12\x16\n" +
+	"\x06backup\x18\b \x01(\bR\x06backup\x12\x1f\n" +
 	"\voidc_issuer\x18\x0f \x01(\tR\n" +
 	"oidcIssuer\x12!\n" +
 	"\foidc_subject\x18\x10 \x01(\tR\voidcSubject\x1aS\n" +
