@@ -38,7 +38,7 @@ pub async fn long_outage(plan: Plan<'_>) -> anyhow::Result<()> {
     for _ in 0..DISK_BYTES / BALLAST_BYTES as u64 {
         pace.tick().await;
         client.publish_one(message.clone()).await.context("a publish failed")?;
-        for delivery in client.receive(BALLAST_QUEUE, 1, READY_TIMEOUT).await? {
+        for delivery in client.receive(BALLAST_QUEUE, 1, AGE_MAX).await? {
             delivery.ack().await?;
         }
     }
