@@ -31,6 +31,7 @@ use prometheus::Registry;
 
 use self::context::Context;
 pub use self::error::ArchiveError;
+use self::history::{FindReplica, Ownership};
 use self::progress::Progress;
 use self::uploader::Uploader;
 use crate::config::Config;
@@ -49,6 +50,7 @@ impl Archiver {
         config: &Config,
         cluster_view: &ClusterView,
         catalog: &CatalogSync,
+        find_replica: FindReplica,
         registry: &Registry,
     ) -> Result<Archiver, ArchiveError> {
         let system = cluster_view.system();
@@ -57,7 +59,14 @@ impl Archiver {
         let context = Arc::new(Context::new(url.parse()?, config, progress)?);
         system.spawn(session::run(context.clone(), cluster_view.clone()));
         system.spawn(session::expire(context.clone(), cluster_view.clone()));
-        system.spawn(history::establish_ownership(context.clone(), system.clone(), catalog.clone()));
+        let ownership = Ownership {
+            context: context.clone(),
+            cluster_view: cluster_view.clone(),
+            catalog: catalog.clone(),
+            find_replica,
+        };
+        system.spawn(ownership.run());
+        system.spawn(history::follow_namespaces(context.clone(), catalog.clone()));
         system.spawn(history::record_forks(context.clone(), catalog.clone()));
         let archiver = Archiver(Some(context));
         archiver.follow(system, dwell_proto::DEFAULT_NAMESPACE, None);

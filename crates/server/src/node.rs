@@ -160,7 +160,9 @@ impl Node {
         let amqp_incoming = amqp_incoming.map(|incoming| connections.track(incoming, ClientProtocol::Amqp));
         let amqp = AmqpGateway::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
         let api = HttpApi::bind(&config, environment.api_transport.as_deref(), &registry).await?;
-        let archiver = Archiver::start(&config, &cluster_view, &catalog_sync, &registry)?;
+        let archived = replicas.clone();
+        let find_replica = Box::new(move |group_id| Some(archived.get(group_id)?.resources.group.clone()));
+        let archiver = Archiver::start(&config, &cluster_view, &catalog_sync, find_replica, &registry)?;
         let traces = Traces::start(&config, &registry)?;
         let restorer = Restorer::start(
             cluster_view.clone(),

@@ -29,7 +29,9 @@ pub struct Context {
     pub progress: Progress,
     /// The archive, while it has this cluster's claim. A copy of the cluster has the same claim.
     pub claimed: watch::Sender<Option<Arc<Archive>>>,
-    /// The claimed archive, once it is known to continue with this cluster's [history](super::history).
+    /// The claimed archive, once the replicas on this node have found no other [history](super::history) in it.
+    pub compared: watch::Sender<Option<Arc<Archive>>>,
+    /// The claimed archive, once it is known to continue with this cluster's history.
     pub owned: watch::Sender<Option<Arc<Archive>>>,
     /// The ID of the last archive in which this node has found another history.
     pub forked: watch::Sender<Option<u64>>,
@@ -49,6 +51,7 @@ impl Context {
             retention: Duration::from_millis(config.archive_retention_ms),
             progress,
             claimed: watch::Sender::new(None),
+            compared: watch::Sender::new(None),
             owned: watch::Sender::new(None),
             forked: watch::Sender::new(None),
             upload_bytes: Arc::new(Semaphore::new(UPLOAD_BYTES_MAX)),
@@ -59,21 +62,21 @@ impl Context {
 
     /// Subscribes to the archive to which a group's log may be written.
     pub fn archive_for(&self, group_id: GroupId) -> watch::Receiver<Option<Arc<Archive>>> {
-        if group_id == DEFAULT_GROUP { self.claimed.subscribe() } else { self.owned.subscribe() }
+        if group_id == DEFAULT_GROUP { self.compared.subscribe() } else { self.owned.subscribe() }
     }
 
-    /// Marks `archive` as owned, unless it has been released meanwhile.
-    pub fn own(&self, archive: &Arc<Archive>) {
-        // The borrow delays a concurrent release, which then clears both.
+    /// Sets `stage`, which is `compared` or `owned`, unless `archive` has been released meanwhile.
+    pub fn promote(&self, stage: &watch::Sender<Option<Arc<Archive>>>, archive: &Arc<Archive>) {
+        // The borrow delays a concurrent release, which then clears every stage.
         let claimed = self.claimed.borrow();
         if claimed.as_ref().is_some_and(|claimed| Arc::ptr_eq(claimed, archive)) {
-            self.owned.send_replace(Some(archive.clone()));
+            stage.send_replace(Some(archive.clone()));
         }
     }
 
     /// Stops all writing until the archive is claimed again.
     pub fn release(&self) {
-        for archive in [&self.claimed, &self.owned] {
+        for archive in [&self.claimed, &self.compared, &self.owned] {
             archive.send_if_modified(|archive| archive.take().is_some());
         }
     }

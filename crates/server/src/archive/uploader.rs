@@ -235,6 +235,11 @@ impl Uploader {
         Ok(())
     }
 
+    /// Returns whether the archived log, if there is one, is known to end with an entry of this replica's history.
+    pub async fn compare(&mut self, archive: &Archive) -> Result<bool, ArchiveError> {
+        Ok(self.load_head(archive).await?.is_none() || self.is_verified())
+    }
+
     /// Uploads the log up to the applied index `through`, whether or not this replica leads. Returns whether the archive
     /// then ends at that index or later, with an entry of this replica's history.
     pub async fn contribute(&mut self, archive: &Archive, through: u64) -> Result<bool, ArchiveError> {

@@ -81,19 +81,25 @@ async fn publish_and_purge(cluster: &TestCluster) {
 
 /// Returns the paths of the archived segments and bases.
 fn logs(archive: &Path) -> BTreeSet<PathBuf> {
-    let list = |folder: PathBuf| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let list = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
     list(archive.join("archive/groups"))
         .flat_map(|group| ["log", "bases"].map(|name| group.join(name)))
         .flat_map(list)
         .collect()
 }
 
-/// Waits until the archive reaches the present, and returns the number of its restorable ranges.
+/// Like [`ranges_of`], for the namespace `default`.
 pub async fn ranges(archive: &Path) -> usize {
+    ranges_of(archive, "default").await
+}
+
+/// Waits until a namespace's archive reaches the present, and returns the number of its restorable ranges.
+async fn ranges_of(archive: &Path, name: &str) -> usize {
     let (location, now_ms, mut count) = (archive.to_str().unwrap().parse().unwrap(), now_ms(), 0);
     until("the archive reaches the present", async || {
         let Ok(repository) = Repository::open(&location, None).await else { return false };
-        let Some(namespace) = repository.archive_ranges().await.unwrap_or_default().pop() else { return false };
+        let namespaces = repository.archive_ranges().await.unwrap_or_default();
+        let Some(namespace) = namespaces.into_iter().find(|it| it.namespace == name) else { return false };
         count = namespace.ranges.len();
         namespace.ranges.last().is_some_and(|range| *range.end() >= now_ms)
     })
@@ -124,6 +130,8 @@ async fn an_outage_leaves_no_gap_although_each_node_misses_a_snapshot() {
         for node in cluster.nodes().iter().filter(|node| node.is_running()) {
             until("a snapshot is created", async || client.create_snapshot(&node.client_address()).await.is_ok()).await;
         }
+        // A leader postpones its purge while it tries to reach a follower, so let the other node take over.
+        until("the leader changes", async || client.transfer_leader(None).await.is_ok()).await;
         absent.start().unwrap();
         cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     }
@@ -156,17 +164,19 @@ async fn a_leader_archives_the_entries_that_only_replicas_without_the_store_have
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolled_back_cluster_stays_out_of_its_archive_until_it_gets_another() {
     let (archive, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let settings = settings(archive.path());
+    let mut settings = settings(archive.path());
+    // At this interval, `default` usually does not follow the progress of `shop` before the rollback.
+    settings[1] = ("DWELL_ARCHIVE_INTERVAL_MS", "1000");
     let mut cluster = TestCluster::start_nodes(1, &settings).await.unwrap();
     let directory = cluster.directory().unwrap().to_owned();
     cluster.client().create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
-    ranges(archive.path()).await;
-    cluster.stop_all().await.unwrap();
+    ranges_of(archive.path(), "shop").await;
+    // Without a restart after the snapshot, the abandoned history differs only in `shop`.
+    cluster.nodes()[0].pause().unwrap();
     copy_directory(&directory, copy.path());
-
-    cluster.restart(&settings).await.unwrap();
+    cluster.nodes()[0].resume().unwrap();
     publish(&cluster.client().with_namespace("shop"), 5).await;
-    ranges(archive.path()).await;
+    ranges_of(archive.path(), "shop").await;
     cluster.kill_all().await.unwrap();
     let abandoned = logs(archive.path());
 
@@ -201,7 +211,7 @@ async fn a_copy_that_runs_beside_the_original_writes_to_no_namespace() {
     let settings = settings(archive.path());
     let mut original = TestCluster::start_nodes(1, &settings).await.unwrap();
     original.client().create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
-    ranges(archive.path()).await;
+    ranges_of(archive.path(), "shop").await;
     let mut copy = TestCluster::start_nodes(1, &[]).await.unwrap();
     for cluster in [&original, &copy] {
         cluster.stop_all().await.unwrap();
@@ -216,7 +226,7 @@ async fn a_copy_that_runs_beside_the_original_writes_to_no_namespace() {
     for cluster in [&other, &writer] {
         publish(&cluster.client().with_namespace("shop"), 3).await;
     }
-    assert_eq!(ranges(archive.path()).await, 1);
+    assert_eq!(ranges_of(archive.path(), "shop").await, 1);
     assert!(is_forked(&other).await && !is_forked(&writer).await);
     let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
     repository.verify(None, |_| Ok::<_, Infallible>(())).await.unwrap();
@@ -261,7 +271,7 @@ async fn an_idle_namespace_gets_a_new_base_and_recovery_point_when_time_is_set_b
     ranges(archive.path()).await;
     let began_ms = now_ms();
     client.create_namespace("idle", NamespaceSettings::default().replicas(1)).await.unwrap();
-    ranges(archive.path()).await;
+    ranges_of(archive.path(), "idle").await;
     let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
     let plan = async || repository.plan_namespace(&Target::Latest, "idle").await;
     until("the namespace is archived", async || plan().await.is_ok_and(|plan| plan.last_index > 1)).await;
