@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
+use dwell_transport::{Tls, TlsFiles};
 
 use crate::authority::{Authority, CERTIFICATE_LIFETIME, RENEW_BEFORE};
 use crate::password::generate_password;
@@ -37,19 +38,25 @@ impl Certificates {
             certificate: directory.join("cert.pem"),
             key: directory.join("key.pem"),
         };
-        // The CA certificate is written last, so it is recent only if all the files have been generated.
-        let written_at = files.authority.metadata().and_then(|metadata| metadata.modified());
         let now = SystemTime::now();
-        if written_at.is_ok_and(|written_at| now + RENEW_BEFORE < written_at + CERTIFICATE_LIFETIME) {
+        if files.expiry().is_some_and(|expiry| now + RENEW_BEFORE < expiry) {
             return Ok(files);
         }
         let authority = Authority::generate("dwell dev authority")?;
         let node = authority.issue_node("dwell dev", HOSTS.map(str::to_owned).into(), now + CERTIFICATE_LIFETIME)?;
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         write_private(&files.key, &node.key)?;
-        write_private(&files.certificate, &node.certificate)?;
         write_private(&files.authority, &authority.identity().certificate)?;
+        // Write the certificate last, so that an interrupted renewal is repeated.
+        write_private(&files.certificate, &node.certificate)?;
         Ok(files)
+    }
+
+    /// Returns the time at which the node certificate expires, or `None` if the files cannot be loaded.
+    fn expiry(&self) -> Option<SystemTime> {
+        let identity = Some((self.certificate.clone(), self.key.clone()));
+        let tls = Tls::open(TlsFiles { authority: Some(self.authority.clone()), identity }).ok()?;
+        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(tls.expires_at_unix()?.try_into().ok()?))
     }
 
     /// Returns the environment variables that configure a node's client and peer TLS.
@@ -104,8 +111,6 @@ fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
-    use dwell_transport::{Tls, TlsFiles};
-
     use super::*;
 
     #[test]
@@ -130,13 +135,14 @@ mod tests {
     fn certificates_expire_and_are_renewed_before_they_do() {
         let directory = tempfile::tempdir().unwrap();
         let made = Certificates::load_or_create(directory.path()).unwrap();
-        let tls = Tls::open(TlsFiles { authority: None, identity: Some((made.certificate, made.key)) }).unwrap();
-        let latest = (SystemTime::now() + CERTIFICATE_LIFETIME).duration_since(SystemTime::UNIX_EPOCH).unwrap();
-        assert!(tls.expires_at_unix().unwrap().unsigned_abs() <= latest.as_secs());
+        assert!(made.expiry().unwrap() <= SystemTime::now() + CERTIFICATE_LIFETIME);
 
-        let due = SystemTime::now() + RENEW_BEFORE - CERTIFICATE_LIFETIME;
-        std::fs::File::open(made.authority).unwrap().set_modified(due).unwrap();
-        Certificates::load_or_create(directory.path()).unwrap();
-        assert!(tls.reload().unwrap());
+        // The files are new, as after a copy, but the certificate is not.
+        let due = SystemTime::now() + RENEW_BEFORE;
+        let old = Authority::generate("old").unwrap().issue_node("old", vec!["localhost".into()], due).unwrap();
+        write_private(&made.key, &old.key).unwrap();
+        write_private(&made.certificate, &old.certificate).unwrap();
+        assert!(made.expiry().unwrap() <= due);
+        assert!(Certificates::load_or_create(directory.path()).unwrap().expiry().unwrap() > due);
     }
 }
