@@ -188,6 +188,9 @@ impl Access {
     /// Returns the reason why `work` must not run for its owner. Without authentication, a suspension stays as it is.
     pub fn suspension(&self, work: &OwnedWork) -> Option<Suspension> {
         let Some(guard) = &self.guard else { return work.suspension };
+        if work.owner.name == NODE_USER && guard.node_user != NODE_USER {
+            return Some(Suspension::PermissionLost);
+        }
         let user = guard.directory.find_caller(&work.owner.name);
         owners::suspension(work, user.as_deref(), &self.namespace, &guard.patterns)
     }
@@ -315,10 +318,10 @@ impl Guard {
         }
         if !headers.contains_key(AUTHORIZATION)
             && let Some(certificate) = &remote.node_certificate
-            && certificate.until >= SystemTime::now()
             && certificate.matches_known_host()
             && let Some(user) = self.directory.find_caller(self.node_user)
         {
+            check_expiry(certificate.until)?;
             return Ok(Identified { user, until: Some(certificate.until), key: None });
         }
         if self.directory.is_empty() {
@@ -334,13 +337,10 @@ impl Guard {
                 Err(unauthenticated("the `authorization` header must contain `Basic` or `Bearer` credentials"))
             }
             (None, Some(CertificateName { name, until })) => match by_name(name) {
-                Some(_) if *until < SystemTime::now() => {
-                    Err(unauthenticated("the client certificate has expired; reconnect with a valid one"))
-                }
                 Some(user) if !user.allows_method(|auth_methods| auth_methods.certificate) => {
                     Err(unauthenticated(format!("user `{name}` is not allowed to authenticate with a certificate")))
                 }
-                Some(user) => Ok(Identified { user, until: Some(*until), key: None }),
+                Some(user) => check_expiry(*until).map(|()| Identified { user, until: Some(*until), key: None }),
                 None => Err(unauthenticated(format!("user `{name}` (the certificate's common name) does not exist"))),
             },
             (None, None) if remote.node_certificate.is_some() => Err(unauthenticated(
@@ -385,6 +385,15 @@ impl Guard {
         }
         Ok(Identified { user, until: Some(proven.expires_at), key: Some(proven.key) })
     }
+}
+
+/// Fails if the connection's certificate has expired. The error is retryable, because the listener is about to close the
+/// connection, and the client may present a renewed certificate on the next one.
+fn check_expiry(until: SystemTime) -> Result<(), Status> {
+    if until < SystemTime::now() {
+        return Err(crate::status::unavailable("the client certificate has expired; reconnect with a valid one"));
+    }
+    Ok(())
 }
 
 fn session_ended() -> Status {

@@ -172,6 +172,7 @@ impl Node {
             &registry,
         )?;
         let resources = Resources {
+            certificate_users: config.certificate_users.iter().map(|user| user.name.clone()).collect(),
             namespace: Namespace::default(),
             group,
             dispatcher,

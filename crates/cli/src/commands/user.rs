@@ -47,7 +47,8 @@ pub enum UserCommand {
     /// Queues, exchanges and schedules that the user declared are kept. The user's schedules and push URLs are
     /// suspended until someone declares or sets them again, and are listed.
     ///
-    /// The last administrator cannot be removed. Exits with status 3 if a node has not confirmed the removal.
+    /// The last administrator and the users in `certificate_users` cannot be removed. Exits with status 3 if a node has
+    /// not confirmed the removal.
     Remove {
         /// User name
         name: String,
@@ -196,7 +197,7 @@ pub async fn run(global: &GlobalArguments, command: UserCommand) -> anyhow::Resu
             let left = match (queues, exchanges, schedules) {
                 (0, 0, 0) => String::new(),
                 _ => format!(
-                    "; kept {} that the user declared (use --purge to delete them)",
+                    "; in namespace `{DEFAULT_NAMESPACE}`, kept {} that the user declared (use --purge to delete them)",
                     objects_text(queues, exchanges, schedules)
                 ),
             };

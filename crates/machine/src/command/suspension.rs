@@ -65,7 +65,9 @@ impl Suspension {
     pub fn explain(self, kind: WorkKind, owner: &str) -> String {
         let (needed, takeover) = match kind {
             WorkKind::Schedule => ("write to its target", "declare the schedule again"),
-            WorkKind::Push => ("read the queue", "set the URL again (`--push-url`, or `take_ownership` in the API)"),
+            WorkKind::Push => {
+                ("read the queue", "set the URL with `dwell queue update --push-url` (`take_ownership` in the API)")
+            }
         };
         match self {
             Suspension::OwnerRemoved => format!("its owner `{owner}` was removed; to take it over, {takeover}"),

@@ -9,7 +9,7 @@ use super::requirements::Requirement;
 
 /// Returns the reason why `work` must not run in `namespace`. `user` is whoever has the owner's name now.
 pub fn suspension(work: &OwnedWork, user: Option<&User>, namespace: &str, patterns: &Patterns) -> Option<Suspension> {
-    // Work that was declared without authentication, or by a node, has no owner who could lose access.
+    // Work that was declared without authentication has no owner who could lose access.
     if work.owner.name.is_empty() {
         return None;
     }

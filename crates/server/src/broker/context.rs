@@ -96,12 +96,16 @@ pub fn user_of(principal: &Principal) -> &str {
 /// Tags a command with the calling user. IDs in the command are then scoped to that user, and the command counts
 /// against that user's quotas.
 pub fn scoped_to(principal: &Principal, command: Command) -> Command {
-    let is_declaration =
-        matches!(command, Command::DeclareQueue(_) | Command::DeclareExchange(_) | Command::DeclareSchedule(_));
-    match principal {
-        // The node identity owns nothing. It has no write grant, so the state machine would stop its dead letters.
-        Principal::User(user) if is_declaration && &**user == NODE_USER => command,
-        Principal::User(user) => command.scoped_to_user(user),
-        _ => command,
+    let Principal::User(user) = principal else { return command };
+    let mut command = command.scoped_to_user(user);
+    // The node identity owns its schedules and push URLs, but no queue or exchange. It has no write grant, so the state
+    // machine would stop its dead letters.
+    if &**user == NODE_USER {
+        match &mut command {
+            Command::DeclareQueue(declare) => declare.owner.clear(),
+            Command::DeclareExchange(declare) => declare.owner.clear(),
+            _ => {}
+        }
     }
+    command
 }

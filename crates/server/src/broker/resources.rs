@@ -60,6 +60,8 @@ pub struct Resources {
     pub throttle: PublishThrottle,
     /// The access control checks, scoped to this namespace. See [`Access::within`].
     pub access: Access,
+    /// The names in `certificate_users`.
+    pub certificate_users: Arc<[String]>,
     /// The gate that is open while the namespace reflects the users.
     pub owner_gate: OwnerGate,
     /// The per-user limits on calls, requests and responses.

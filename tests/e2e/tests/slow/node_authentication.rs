@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use dwell_client::{
-    Client, ClientOptions, ConsumeOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings,
-    ScheduleDefinition, TlsFiles,
+    Client, ClientOptions, ConsumeOptions, Error, NamespaceSettings, Permission, PublishMessage, PushSettings,
+    QueueSettings, ScheduleDefinition, TlsFiles,
 };
 use dwell_test_support::certificates::{Authority, environment};
 use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster, leader_status, patient, until};
@@ -109,13 +109,66 @@ async fn a_node_certificate_resets_a_password_creates_a_backup_and_is_audited() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_schedule_declared_with_a_node_certificate_fires() {
-    let fixture = Fixture::start(1).await;
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn work_declared_with_a_node_certificate_runs_only_with_node_authentication() {
+    let settings = [
+        ("DWELL_NODE_AUTHENTICATION", "true"),
+        ("DWELL_NODE_MEMBERSHIP", "true"),
+        ("DWELL_PUSH_ALLOW", r#"["127.0.0.1"]"#),
+    ];
+    let fixture = Fixture::start_with(1, &settings).await;
     let node = fixture.client(fixture.with_node_certificate());
     node.declare_queue("jobs", QueueSettings::default()).await.unwrap();
     let schedule = ScheduleDefinition::every(Duration::from_secs(1)).message(PublishMessage::new("jobs", "tick"));
-    node.declare_schedule("tick", schedule).await.unwrap();
+    node.declare_schedule("tick", schedule.clone()).await.unwrap();
     until("the schedule fires", async || node.queue_counts("jobs").await.unwrap().ready > 0).await;
+    let secret = format!("whsec_{}", "A".repeat(32));
+    let push = PushSettings { url: "http://127.0.0.1/hooks".into(), secret, ..PushSettings::default() };
+    node.declare_queue("hooks", QueueSettings::default().push(push)).await.unwrap();
+
+    let server = fixture.cluster.node(1).unwrap();
+    server.stop().await.unwrap();
+    server.start_with(&[("DWELL_NODE_AUTHENTICATION", "false")]).unwrap();
+    let admin = fixture.client(fixture.without_certificate().login("admin", PASSWORD));
+    known(&admin).await;
+    until("the schedule is suspended", async || admin.list_schedules("").await.unwrap()[0].paused).await;
+    let warnings = async || admin.describe_queue("hooks").await.unwrap().warnings.concat();
+    until("the push is suspended", async || warnings().await.contains(NODE_USER)).await;
+
+    let declared = admin.declare_schedule("tick", schedule).await.unwrap();
+    assert!(declared.warnings.concat().contains("running again"), "{declared:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_outlives_a_certificate_that_was_renewed_in_time() {
+    let fixture = Fixture::start(1).await;
+    let node = fixture.client(fixture.with_node_certificate());
+    node.add_user("app", None, false, Permission { read: ".*".into(), ..Permission::default() }, None).await.unwrap();
+    let consumers = [("app", vec![]), ("node", vec!["127.0.0.1".to_owned()])].map(async |(name, hosts)| {
+        node.declare_queue(name, QueueSettings::default()).await.unwrap();
+        let (authority, directory) = (&fixture.authority, fixture.directory.path().join(name));
+        let sign = |expiry| authority.sign_until(name, &hosts, &[authority], expiry, &directory).unwrap();
+        let expiry = SystemTime::now() + Duration::from_secs(10);
+        let client = fixture.client(patient().tls(sign(expiry)).unwrap());
+        let mut consumer = client.consume(name, ConsumeOptions::default()).await.unwrap();
+        sign(expiry + Duration::from_secs(3600));
+
+        until("the old certificate expires", async || SystemTime::now() > expiry).await;
+        node.publish_one(PublishMessage::new(name, "after")).await.unwrap();
+        let delivery = tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap().unwrap().unwrap();
+        delivery.ack().await.unwrap();
+    });
+    futures::future::join_all(consumers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_that_the_configuration_lists_cannot_be_removed() {
+    let fixture = Fixture::start_with(1, &[("DWELL_CERTIFICATE_USERS", r#"[{ name = "job" }]"#)]).await;
+    let admin = fixture.client(fixture.without_certificate().login("admin", PASSWORD));
+    until("the user exists", async || admin.list_users().await.unwrap().len() == 2).await;
+    let error = admin.remove_user("job").await.unwrap_err();
+    assert!(error.to_string().contains("`certificate_users`"), "{error}");
+    assert_eq!(admin.list_users().await.unwrap().len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -75,6 +75,7 @@ impl SchedulesHandler {
         self.admission.check_schedule(&command).await?;
         let (schedule, mut definition) = (command.schedule.clone(), command.definition.clone());
         let wants_pause = command.paused;
+        let was_suspended = self.is_suspended(schedule.clone()).await?;
         let command = call.own(Command::DeclareSchedule(Box::new(command)));
         let Reply::ScheduleDeclared { created } = self.executor.propose(command).await? else {
             return Err(RequestError::UnexpectedReply);
@@ -87,6 +88,10 @@ impl SchedulesHandler {
         // Another client may have deleted the schedule in the meantime.
         if let Some((problems, view)) = stored.await? {
             warnings.extend(problems.iter().map(ToString::to_string));
+            if was_suspended && view.suspension.is_none() {
+                let state = if view.paused { "stays paused" } else { "is running again" };
+                warnings.push(format!("this declaration took over the suspended schedule, which {state}"));
+            }
             if wants_pause && !view.paused {
                 warnings.push("the schedule already exists and is running; to pause it, also set `replace`".into());
             }
@@ -100,6 +105,13 @@ impl SchedulesHandler {
             expression: expression_of(&definition),
             next_due: with_utc_offsets(&zones, &definition, &next_due_ms),
         })
+    }
+
+    async fn is_suspended(&self, schedule: String) -> Result<bool, RequestError> {
+        let read = self.executor.group().read(Consistency::Stale, move |machine| {
+            machine.schedule(&schedule, 0).is_some_and(|view| view.suspension.is_some())
+        });
+        Ok(read.await?)
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]

@@ -1,5 +1,7 @@
 //! User operations.
 
+use std::sync::Arc;
+
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::types::NodeId;
 use dwell_machine::{AuthMethods, Command, ConsoleSession, Permission, PutUser, RemoveUser, Reply, UserRecord};
@@ -22,6 +24,7 @@ pub struct UsersHandler {
     executor: Executor,
     owner_gate: OwnerGate,
     catalog_sync: CatalogSync,
+    certificate_users: Arc<[String]>,
 }
 
 impl UsersHandler {
@@ -30,6 +33,7 @@ impl UsersHandler {
             executor: Executor::new(resources),
             owner_gate: resources.owner_gate.clone(),
             catalog_sync: resources.catalog_sync.clone(),
+            certificate_users: resources.certificate_users.clone(),
         }
     }
 
@@ -53,6 +57,13 @@ impl UsersHandler {
     ) -> Result<v1::RemoveUserResponse, RequestError> {
         let user = request.user;
         validate::user_name("user", &user)?;
+        if self.certificate_users.contains(&user) {
+            let problem = format!(
+                "user `{user}` is listed in `certificate_users`, so the next leader would create it again; first take \
+                 it out of that setting on every node"
+            );
+            return Err(v1::ErrorReason::UserChangeRefused.status(problem).into());
+        }
         let (removed, unconfirmed_node_ids) = self.change(Command::RemoveUser(RemoveUser { user })).await?;
         let Reply::UserRemoved { queues, exchanges, schedules } = removed else {
             return Err(RequestError::UnexpectedReply);
