@@ -157,6 +157,7 @@ settings! {
     archive_retention_ms: u64 = 604_800_000, limits = 1000..=3650 * 24 * HOUR_MS;
     /// The size up to which the node's Raft log grows to keep entries that are not archived yet. Beyond it, or once
     /// the log takes about a third of the space that is available to it, they are purged, and the archive has a gap.
+    /// The log may always grow to the size of an idle log, which is up to 320 MiB.
     archive_backlog_bytes_max: u64 = 8 << 30, limits = MIB..=TIB;
     /// The PEM file with the TLS certificate presented to clients, followed by any intermediate certificates. Setting
     /// it enables TLS for clients and requires `client_tls_key_file`. See docs/operations/tls.md.
@@ -186,7 +187,7 @@ settings! {
     /// Requires `authentication` and TLS for both clients and peers. See docs/operations/users.md.
     node_authentication: bool = false;
     /// Whether a node's peer certificate may add, drain and remove members even without `node_authentication`, as the
-    /// pods of the Helm chart do. It gives no access to messages or users, and has the same requirements.
+    /// pods of the Helm chart do. A new member receives all data. Has the same requirements.
     node_membership: bool = false;
     /// The name of the initial administrator, who has all permissions. This user is created only if the cluster has no
     /// users and `initial_password_file` is set.
