@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from support import eventually
 from support.node import Node
 
 WEEK_MS = 7 * 24 * 3_600_000
@@ -52,7 +53,8 @@ def test_a_recall_forgets_the_history_in_every_queue_and_an_erasure_names_what_r
     erased, rest = map(json.loads, node.cli("cluster", "erase", "--json").splitlines())
     assert erased["outcome"] == "erased"
     assert [id for id, marker in markers.items() if is_on_disk(node, marker)] == ["kept"]
-    assert [it["place"] for it in rest["remaining"]] == ["archive", "backups", "history"]
+    places = ["archive", "earlier archives", "backups", "history", "deduplication", "audit log"]
+    assert [it["place"] for it in rest["remaining"]] == places
     assert WEEK_MS < rest["archived_until_ms"] - time.time() * 1000 < 2 * WEEK_MS
 
 
@@ -81,3 +83,59 @@ def test_only_a_recall_of_exactly_the_selected_jobs_can_forget(node):
     node.api.fails(400, "invalid_argument", "POST", "/queues/dead/expire", {"id": "a", "forget_history": True})
     body = {"handles": [{"queue": "dead", "sequence": 1}], "filter": {"id": "a"}, "forget_history": True}
     node.api.fails(400, "invalid_argument", "POST", "/bulk/recall", body)
+
+
+def test_an_id_in_a_filter_covers_finished_and_replaced_jobs(node):
+    for id in ["everywhere", "in-queue", "kept"]:
+        dead_letter(node, id=id)
+    node.api.post("/queues/dead/bulk/recall", {"all": True})
+    for _ in range(2):
+        node.api.publish("jobs", id="replaced", delay="1h", on_conflict="replace")
+    for id in ["everywhere", "replaced"]:
+        assert "history forgotten" in node.cli("recall", "--all-queues", "--id", id, "--forget-history")
+    node.api.post("/queues/dead/bulk/recall", {"filter": {"id": "in-queue"}, "forget_history": True})
+    node.api.post("/bulk/recall", {"filter": {"id": "kept", "headers": {"a": "b"}}, "forget_history": True})
+    node.cli("recall", "--all-queues", "--id", "kept", "--forget-history", "--dry-run")
+    user = node.client(node.add_user(recall="other", read="jobs|dead"))
+    assert user.post("/bulk/recall", {"filter": {"id": "kept"}, "forget_history": True})["queues_denied"] == 2
+    assert [id for id in ["everywhere", "in-queue", "replaced", "kept"] if events(node, id)] == ["kept"]
+
+
+def test_the_command_succeeds_if_nothing_of_the_job_is_left(node):
+    def forget(queue, id):
+        return node.cli("recall", queue, "--id", id, "--forget-history")
+
+    node.api.publish("jobs", id="done")
+    [leased] = node.api.receive("jobs")
+    with pytest.raises(AssertionError, match="leased"):
+        forget("jobs", "done")
+    node.api.post("/queues/jobs/ack", {"leases": [leased["lease"]]})
+    assert "history forgotten" in forget("jobs", "done")
+    assert "no message" in forget("jobs", "unknown")
+    dead_letter(node, id="moved")
+    with pytest.raises(AssertionError, match="still stored as default/dead/"):
+        forget("jobs", "moved")
+    for queue in ["dead", "jobs"]:
+        assert "history forgotten" in forget(queue, "moved")
+    assert "no history forgotten" in node.cli("recall", "jobs", "--all", "--forget-history")
+
+
+def test_the_permission_to_purge_does_not_allow_forgetting(node):
+    user, purge = node.client(node.add_user(read="jobs")), {"filter": {"states": ["ready"]}}
+    user.post("/queues/jobs/bulk/recall", purge)
+    user.fails(403, "permission_denied", "POST", "/queues/jobs/bulk/recall", purge | {"forget_history": True})
+
+
+def test_an_archive_with_an_error_has_no_expiry(tmp_path):
+    archive = tmp_path / "archive"
+    with Node(tmp_path, archive_url=f"file://{archive}") as node:
+        node.wait_until_ready()
+        eventually(lambda: any(archive.glob("*")))
+        archive.rename(tmp_path / "unreachable")
+        archive.touch()
+
+        def remaining():
+            rest = json.loads(node.cli("cluster", "erase", "--json").splitlines()[-1])
+            return rest["archived_until_ms"] is None and rest["remaining"]
+
+        assert "until you delete it" in eventually(remaining)[0]["description"]

@@ -7,6 +7,7 @@ mod remedy;
 mod scope;
 mod verb;
 mod delayed;
+mod forgotten;
 
 use std::time::Duration;
 
@@ -41,7 +42,9 @@ Exit status:
   3  Otherwise, a handler has or may have received a removed message: it was revoked, awaited a retry or had failed
 
 With --all, --retrying, --error-group, --state failed or --state retained, which ask for jobs that have run, only a
-revoked message results in 3.";
+revoked message results in 3.
+
+With --forget-history, the status is 0 if nothing of the jobs is left, even if they had run or finished, and otherwise 1.";
 
 /// The "Exit status" help text for `retry` and `move`.
 pub const RETRY_EXIT_STATUS: &str = "\
@@ -73,7 +76,7 @@ pub struct RecallArguments {
     /// Also delete the history of the jobs, with their IDs, errors and stack traces
     ///
     /// This covers every queue that a job has passed through. With an ID or a handle, it also covers a job that has
-    /// already finished, although the command then reports that it could not be recalled.
+    /// already finished. Only an ID covers earlier jobs with the same ID, such as one that was replaced.
     #[arg(long)]
     forget_history: bool,
 }
@@ -290,10 +293,16 @@ async fn apply(
 ) -> anyhow::Result<()> {
     let selector = arguments.selector(global.namespace(), global.zone())?;
     let client = global.client()?;
+    let forgets = matches!(change, Change::Recall { forget_history: true });
+    let is_by_id = arguments.scope.message_id.is_some();
     match selector {
         Selector::Named(target) => {
+            let last_place = if forgets { forgotten::last_place(&client, &arguments.scope).await } else { None };
             let results = mutate_named(global.output, &client, target, change).await?;
-            conclude_named(&results, invocation, arguments.scope.message_id.is_some())
+            if forgets && forgotten::have_left(&results, is_by_id) {
+                return forgotten::conclude_named(global.output, &client, &results, last_place).await;
+            }
+            conclude_named(&results, invocation, is_by_id)
         }
         Selector::Matching(selection) => {
             if arguments.confirm.will_ask() && !arguments.dry_run {
@@ -306,6 +315,9 @@ async fn apply(
                 return Ok(());
             }
             check_complete(&last, invocation)?;
+            if forgets {
+                return forgotten::conclude_matching(global.output, &last, is_by_id);
+            }
             if arguments.filter.asks_for_failures() {
                 return Received { revoked: last.revoked, ..Received::default() }.check();
             }

@@ -175,6 +175,7 @@ pub fn is_purge(selection: &v1::Selection) -> bool {
         && !selection.all_queues
         && selection.handles.is_empty()
         && !selection.dry_run
+        && !selection.forget_history
 }
 
 pub fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {

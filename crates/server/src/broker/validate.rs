@@ -37,7 +37,7 @@ pub use exchanges::{binding, declare_exchange};
 pub use history::{history_subject, job_outcomes};
 pub use inventory::{
     Named, Scope, Selected, Wanted, browse, export, forecast, keeps_history, moved, new_time, retried, retried_target,
-    search, selection, target, wanted,
+    search, selection, sole_id, target, wanted,
 };
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_name, update_namespace};

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use dwell_client::{Client, Member};
 use dwell_proto::v1::RequestErasureResponse;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use serde_json::json;
+use tokio::time::timeout;
 
 use crate::arguments::GlobalArguments;
 use crate::output::{self, OutputFormat};
@@ -37,7 +38,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         anyhow::Ok(problems.is_empty())
     });
     let failed = try_join_all(nodes).await?.into_iter().filter(|is_erased| !is_erased).count();
-    print_remaining(global.output, archived_until_ms)?;
+    print_remaining(global.output, archived_until_ms, archive_error(&client, &members).await)?;
     anyhow::ensure!(
         failed == 0,
         "deleted data may remain on {failed} of {}; the nodes keep trying, so run the command again to confirm",
@@ -64,11 +65,29 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the first error that keeps a node from updating the archive, and so from pruning it.
+async fn archive_error(client: &Client, members: &[Member]) -> Option<String> {
+    let statuses = join_all(members.iter().map(|member| timeout(SILENCE_MAX, client.member_status(member)))).await;
+    statuses.into_iter().flatten().flatten().find_map(|status| {
+        let error = status.archive?.error;
+        (!error.is_empty()).then(|| format!("node {} cannot update it: {error}", status.node_id))
+    })
+}
+
 /// Prints the places that an erasure does not reach.
-fn print_remaining(format: OutputFormat, archived_until_ms: Option<i64>) -> anyhow::Result<()> {
-    let archive = archived_until_ms.map(|at_ms| {
-        ("archive", format!("deleted messages, until {} if the store stays reachable", format_time_ms(at_ms)))
-    });
+fn print_remaining(
+    format: OutputFormat,
+    archived_until_ms: Option<i64>,
+    archive_error: Option<String>,
+) -> anyhow::Result<()> {
+    let archived_until_ms = archived_until_ms.filter(|_| archive_error.is_none());
+    let until = archived_until_ms.map(|at_ms| format!("{} if the store stays reachable", format_time_ms(at_ms)));
+    let until = until.or(archive_error.map(|error| format!("you delete it, because it is not pruned while {error}")));
+    let archive = until.map(|until| ("archive", format!("deleted messages, until {until}")));
+    let earlier = (
+        "earlier archives",
+        "deleted messages, until you delete any archive that a restore, a salvage or a fork has left".to_owned(),
+    );
     let backups = ("backups", "deleted messages, until you prune the backups that started before now".to_owned());
     let history = (
         "history",
@@ -76,7 +95,12 @@ fn print_remaining(format: OutputFormat, archived_until_ms: Option<i64>) -> anyh
          `dwell recall --forget-history` deletes them sooner"
             .to_owned(),
     );
-    let places: Vec<_> = archive.into_iter().chain([backups, history]).collect();
+    let dedupe = ("deduplication", "dedupe IDs, until the first erasure after their queue's window".to_owned());
+    let audit = (
+        "audit log",
+        "the IDs and filters in requests, including those of a recall, until you delete the nodes' logs".to_owned(),
+    );
+    let places: Vec<_> = archive.into_iter().chain([earlier, backups, history, dedupe, audit]).collect();
     let text: String = places.iter().map(|(place, what)| format!("\n  {place}: {what}")).collect();
     let remaining: Vec<_> = places.iter().map(|(place, what)| json!({ "place": place, "description": what })).collect();
     output::print(

@@ -39,6 +39,8 @@ use crate::namespaces::namespace::Namespace;
 const RESPONSES_MAX: usize = 1;
 /// The maximum number of holding queues that a response names.
 const HOLDING_NAMES_MAX: usize = 20;
+/// The number of queues in which an ID is forgotten between two responses.
+const FORGOTTEN_QUEUES_MAX: usize = 100;
 
 /// Executes requests that recall, reschedule, expire, retry or move a selection of messages.
 #[derive(Clone)]
@@ -293,14 +295,52 @@ impl Run {
         let mut searcher =
             Searcher::start_in(slot, executor.group(), pacer, &self.call, queue, filter, self.purpose()).await?;
         searcher.search.limit_to(start);
-        self.on_matches(searcher).await
+        self.on_matches(searcher).await?;
+        self.finish().await
     }
 
     /// Processes the matches in one queue or in all queues.
     async fn by_search(&mut self, queue: Option<String>) -> Result<(), Stop> {
         let BulkMutator { executor, pacer, .. } = &self.mutator;
-        let searcher = Searcher::start(executor.group(), pacer, &self.call, queue, self.filter.clone(), self.purpose());
-        self.on_matches(searcher.await?).await
+        let filter = self.filter.clone();
+        let searcher = Searcher::start(executor.group(), pacer, &self.call, queue.clone(), filter, self.purpose());
+        self.on_matches(searcher.await?).await?;
+        // A search finds only stored messages, but an ID also selects the jobs that have finished or were replaced.
+        if let Some(id) = validate::sole_id(&self.filter).filter(|_| self.forgets_history) {
+            let jobs = ForgetHistory { message_id: id.to_owned(), ..Default::default() };
+            match queue {
+                Some(queue) => {
+                    forget::finished(&self.mutator.executor, &self.call.caller, ForgetHistory { queue, ..jobs })
+                        .await?;
+                }
+                None => self.forget_in_all_queues(jobs).await?,
+            }
+        }
+        self.finish().await
+    }
+
+    /// Deletes the history of `jobs` in each permitted queue. Even an empty queue counts as denied, because of its history.
+    async fn forget_in_all_queues(&mut self, jobs: ForgetHistory) -> Result<(), Stop> {
+        let (mut after, mut denied) = (None::<String>, 0);
+        loop {
+            let permit = self.mutator.executor.read_permit(Consistency::Stale).await.map_err(RequestError::from)?;
+            let page = permit.read(move |machine, _| machine.queues("", after.as_deref(), FORGOTTEN_QUEUES_MAX));
+            let names: Vec<_> = page.await.map_err(RequestError::from)?.into_iter().map(|queue| queue.name).collect();
+            for queue in &names {
+                if self.call.caller.meets(&Requirement::Recall(queue)) {
+                    let jobs = ForgetHistory { queue: queue.clone(), ..jobs.clone() };
+                    forget::finished(&self.mutator.executor, &self.call.caller, jobs).await?;
+                } else if self.call.caller.meets(&Requirement::List(queue)) {
+                    denied += 1;
+                }
+            }
+            self.progress.queues_denied = self.progress.queues_denied.max(denied);
+            if names.len() < FORGOTTEN_QUEUES_MAX {
+                return Ok(());
+            }
+            after = names.last().cloned();
+            self.report().await?;
+        }
     }
 
     fn purpose(&self) -> Purpose {
@@ -312,11 +352,11 @@ impl Run {
         Purpose { kind, probes_content: self.probes_content }
     }
 
-    /// Processes the matches of a search, and completes the operation.
+    /// Processes the matches of a search.
     async fn on_matches(&mut self, mut searcher: Searcher) -> Result<(), Stop> {
         let examined_before = self.progress.examined;
         let mut unaccounted = 0;
-        while !self.progress.done {
+        loop {
             let (advanced, matches) = searcher.next_batch().await?;
             searcher = advanced;
             self.progress.queues_denied = searcher.denied.count;
@@ -331,13 +371,14 @@ impl Run {
             for (queue, sequences) in by_queue {
                 unaccounted += self.on_listed(&queue, ascending(sequences)).await?;
             }
-            self.progress.done = searcher.is_done();
             // A match can move before the command that names it is applied.
             let has_escaped = searcher.search.has_moved_match() && unaccounted > 0;
             self.progress.may_be_incomplete = searcher.search.may_be_incomplete() || has_escaped;
+            if searcher.is_done() {
+                return Ok(());
+            }
             self.report().await?;
         }
-        Ok(())
     }
 
     /// Reschedules the matches in a queue by a scan, once, because a search does not find a group's members in order.
@@ -362,8 +403,7 @@ impl Run {
             self.progress.examined += sequences.len() as u64;
             self.progress.not_found += self.on_listed(&queue, sequences).await?;
         }
-        self.progress.done = true;
-        self.report().await
+        self.finish().await
     }
 
     /// Processes the given messages of a queue. Returns the number of those that are gone or do not match.
@@ -471,6 +511,11 @@ impl Run {
         let names = counts.holding_queues.into_iter().chain(take(&mut progress.holding_queues));
         progress.holding_queues = BTreeSet::from_iter(names).into_iter().take(HOLDING_NAMES_MAX).collect();
         Ok(Continuation { next, rescan })
+    }
+
+    async fn finish(&mut self) -> Result<(), Stop> {
+        self.progress.done = true;
+        self.report().await
     }
 
     async fn report(&self) -> Result<(), Stop> {

@@ -32,6 +32,11 @@ pub(super) async fn around<T, E: From<RequestError>>(
     Ok(outcome)
 }
 
+/// Deletes the history of `jobs`, which need no recall.
+pub(super) async fn finished(executor: &Executor, caller: &Caller, jobs: ForgetHistory) -> Result<(), RequestError> {
+    forget(executor, caller, jobs, Stages::new()).await
+}
+
 /// Returns the stages from which the stored messages came. Their own queue's history may be disabled or trimmed.
 async fn origins(executor: &Executor, jobs: &ForgetHistory) -> Result<Stages, RequestError> {
     let mut stages = Stages::new();

@@ -210,6 +210,12 @@ pub fn moved(request: v1::MoveMatchingRequest, now_ms: u64) -> Checked<(Selected
     Ok((selected, to))
 }
 
+/// Returns the filter's message ID, if it has no other condition.
+pub fn sole_id(filter: &machine::Filter) -> Option<&str> {
+    let rest = machine::Filter { message_id: String::new(), ..filter.clone() };
+    (!filter.message_id.is_empty() && !leaves_out(&rest)).then_some(filter.message_id.as_str())
+}
+
 /// Returns `true` unless the filter matches every possible message.
 fn leaves_out(filter: &machine::Filter) -> bool {
     let machine::Filter { scheduled, ready, leased, retained, failed, .. } = filter;
