@@ -2,6 +2,10 @@
 
 import hashlib
 import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -187,3 +191,40 @@ def test_failed_sign_ons_are_throttled_and_recorded(tmp_path):
             assert statuses[:10] == [503] * 10
             assert statuses.count(429) > 150
             assert "too many logins" in records(node, event="login_refused")[0]["error"]
+
+
+@pytest.mark.skipif(not shutil.which("jq"), reason="jq is not installed")
+def test_the_documented_queries_find_purges_and_reads(tmp_path):
+    node = Node(tmp_path, users=True)
+    node.arguments += ["--log-format", "json"]
+    with node:
+        node.wait_until_ready()
+        node.cli("namespace", "create", "shop")
+        patterns = [f"--{name}=.*" for name in ["configure", "write", "read", "recall"]]
+        node.cli("--namespace", "shop", "permission", "set", "admin", *patterns)
+        for namespace, queue in [("shop", "payroll"), ("default", "other"), ("default", "payroll")]:
+            for command in [
+                f"queue declare {queue}",
+                f"publish {queue} --body x --message-id a",
+                f"publish {queue} --body x --message-id b",
+                f"publish {queue} --body x --message-id c",
+                f"receive {queue} --reject --error failed",
+                f"export {queue}",
+                f"recall {queue} --message-id c",
+                f"recall {queue} --state ready",
+            ]:
+                node.cli("--namespace", namespace, *command.split())
+        node.cli("search", "--id-prefix", "a", "--state", "failed")
+        node.cli("errors")
+        node.cli("backup", "create", "--to", f"file://{tmp_path / 'backup'}")
+        (tmp_path / "node-1.log").write_text(node.log())
+
+    def methods(query):
+        lines = subprocess.check_output(query, shell=True, cwd=tmp_path).splitlines()
+        return [json.loads(line)["method"].rpartition("/")[2] for line in lines]
+
+    page = (Path(__file__).parents[2] / "docs/operations/audit.md").read_text()
+    purges, reads = map(methods, re.findall(r"```sh\n(jq .*?)```", page, re.DOTALL))
+    assert purges == ["RecallMatching"]
+    assert reads[:3] == ["ExportMessages", "SearchMessages", "ListErrorGroups"]
+    assert set(reads[3:]) == {"CreateBackup"}

@@ -118,6 +118,10 @@ impl MessageArguments {
         }
     }
 
+    pub fn has_exchange(&self) -> bool {
+        self.exchange.is_some()
+    }
+
     /// Returns the value of `--delay`, unless it is zero.
     pub fn delay(&self) -> Option<Duration> {
         self.delay.filter(|delay| !delay.is_zero())

@@ -210,6 +210,7 @@ impl Run<'_> {
         let requested = self.requested_due_at_ms();
         if self.stored == 0
             && !self.is_large
+            && (requested.is_some() || self.may_delay(&published.handle.queue).await)
             && let Ok(Ok(stored)) = timeout(LOOKUP_TIMEOUT, self.client.get_message(&published.handle)).await
             && stored.state() == MessageState::Scheduled
             && stored.attempt == 0
@@ -217,6 +218,15 @@ impl Run<'_> {
             return Some(stored.due_at_ms);
         }
         requested
+    }
+
+    /// Returns whether an exchange or the queue may delay a message. Asking avoids a read, which the audit log records.
+    async fn may_delay(&self, queue: &str) -> bool {
+        if self.arguments.message.has_exchange() {
+            return true;
+        }
+        let Ok(Ok(queue)) = timeout(LOOKUP_TIMEOUT, self.client.describe_queue(queue)).await else { return false };
+        queue.settings.is_some_and(|settings| settings.default_delay_ms > 0)
     }
 
     async fn record(&mut self, outcomes: Vec<PublishOutcome>) -> anyhow::Result<()> {
