@@ -56,6 +56,7 @@ pub async fn create(
         writer: repository.begin_backup().await?,
         cluster_id: None,
         recovery_point_ms: u64::MAX,
+        paused_as_of_ms: None,
         bytes_read: 0,
         reported_at: Instant::now(),
     };
@@ -75,7 +76,8 @@ pub async fn create(
         None => false,
     };
     let (cluster_id, recovery_point_ms) = (transfer.cluster_id.unwrap_or_default(), transfer.recovery_point_ms);
-    let backup = Backup { id: String::new(), cluster_id, recovery_point_ms, bases, is_partial };
+    let paused_as_of_ms = transfer.paused_as_of_ms;
+    let backup = Backup { id: String::new(), cluster_id, recovery_point_ms, bases, is_partial, paused_as_of_ms };
     let backup = repository.commit_backup(transfer.writer, backup).await?;
     if let Some(name) = only {
         // The user may not realize that `DWELL_NAMESPACE` is set.
@@ -113,6 +115,8 @@ struct Transfer<'a> {
     cluster_id: Option<u64>,
     /// The earliest recovery point of the namespaces so far.
     recovery_point_ms: u64,
+    /// The earliest recovery point that a paused namespace has kept.
+    paused_as_of_ms: Option<u64>,
     bytes_read: u64,
     reported_at: Instant,
 }
@@ -155,6 +159,12 @@ impl Transfer<'_> {
 
     async fn copy_once(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Base> {
         let client = self.cluster.with_namespace(name);
+        // Ask first, so that a resume in the meantime only makes the reported recovery point too early.
+        let pause = match client.pause_status(name).await {
+            // An older server cannot pause.
+            Err(error) if error.reason() == Some(ErrorReason::Unsupported) => None,
+            pause => pause?,
+        };
         let mut stream = match client.create_backup(node).await {
             // Only `default` has a replica on every node.
             Err(error) if error.reason() == Some(ErrorReason::NodeNotFound) && name != DEFAULT_NAMESPACE => {
@@ -170,6 +180,8 @@ impl Transfer<'_> {
             ensure!(id == first, "the addresses lead to two clusters ({first:016x} and {id:016x}); check --server");
         }
         self.recovery_point_ms = self.recovery_point_ms.min(stream.recovery_point_ms);
+        let paused_as_of_ms = pause.map(|pause| u64::try_from(pause.recovery_point_ms).unwrap_or(0));
+        self.paused_as_of_ms = self.paused_as_of_ms.into_iter().chain(paused_as_of_ms).min();
         let mut chunks = Vec::new();
         while let Some(chunk) = stream.next().await? {
             verify_chunk(&chunk).with_context(|| format!("invalid data from node {}", begin.node_id))?;

@@ -30,7 +30,7 @@ pub enum Error {
         location: String,
     },
     /// The repository is encrypted, and no key was given.
-    #[error("{location} is encrypted; specify its key file")]
+    #[error("{location} is encrypted; specify its key file with --key-file, or as `archive_key_file` for a node")]
     KeyRequired {
         /// The repository's URL or path.
         location: String,

@@ -4,9 +4,9 @@ use futures::TryStreamExt as _;
 
 use crate::error::{Error, Result};
 use crate::group_plan::GroupPlan;
-use crate::history::{self, Statuses};
-use crate::objects::Objects;
-use crate::records::{ArchivedBase, Backup, Base, Claim, DEFAULT_GROUP};
+use crate::history::{self, History, Statuses};
+use crate::objects::{Objects, optional};
+use crate::records::{ArchivedBase, Backup, Base, Claim, DEFAULT_GROUP, StoredClaim};
 use crate::{backups, names};
 
 /// The moment to restore.
@@ -52,6 +52,25 @@ impl Plan {
                 GroupPlan::from_archive(&self.objects, group_id, status, self.root.until_ms).await
             }
         }
+    }
+
+    /// Returns the [ID](crate::Archive::id) of the repository's archive, if it has one.
+    pub async fn archive_id(&self) -> Result<Option<u64>> {
+        Ok(optional(self.objects.read::<StoredClaim>(names::CLAIM).await)?.map(|claim| claim.archive_id))
+    }
+
+    /// Returns the [hash](crate::Position::hash) of a group's archived log at `index`, or `None` if the archive does
+    /// not have that entry, or has no hash for it.
+    pub async fn hash_at(&self, group_id: u64, index: u64) -> Result<Option<u64>> {
+        let history = History::list(&self.objects, group_id).await?;
+        let hash = if history.bases.contains_key(&index) {
+            Some(history.base(index).await?.base.position.hash)
+        } else if let Some((&first_index, _)) = history.segments.range(..=index).next_back() {
+            history.segment(first_index).await?.hashes.get((index - first_index) as usize).copied()
+        } else {
+            None
+        };
+        Ok(hash.filter(|hash| *hash != 0))
     }
 }
 

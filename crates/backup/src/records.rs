@@ -79,9 +79,17 @@ pub struct Backup {
     /// Whether this is a backup of one chosen namespace rather than of the whole cluster.
     #[prost(bool, tag = "5")]
     pub is_partial: bool,
+    /// The earliest recovery point of the namespaces that were still paused, if there were any.
+    #[prost(uint64, optional, tag = "6")]
+    pub paused_as_of_ms: Option<u64>,
 }
 
 impl Backup {
+    /// Returns the recovery point that a restore results in. A paused namespace keeps its earlier one.
+    pub fn restored_point_ms(&self) -> u64 {
+        self.paused_as_of_ms.unwrap_or(u64::MAX).min(self.recovery_point_ms)
+    }
+
     /// Returns the uncompressed size of the data.
     pub fn size_bytes(&self) -> u64 {
         self.bases.iter().map(Base::size_bytes).fold(0, u64::saturating_add)

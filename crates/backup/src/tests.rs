@@ -48,8 +48,8 @@ async fn base(writer: &mut ChunkWriter, group_id: u64, index: u64) -> Base {
 async fn back_up(repository: &Repository, cluster_id: u64, group_id: u64, index: u64) -> Backup {
     let mut writer = repository.begin_backup().await.unwrap();
     let bases = vec![base(&mut writer, group_id, index).await];
-    let backup =
-        Backup { id: String::new(), cluster_id, recovery_point_ms: index * 10, bases, is_partial: group_id != 1 };
+    let is_partial = group_id != 1;
+    let backup = Backup { cluster_id, recovery_point_ms: index * 10, bases, is_partial, ..Backup::default() };
     repository.commit_backup(writer, backup).await.unwrap()
 }
 

@@ -39,8 +39,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 #[error(
     "the data volume was rolled back: it has generation {found}, but this pod has reached generation {recorded}. \
      If the other pods serve every namespace, delete this pod and its claim, and it rejoins. Otherwise, keep the \
-     claim, which may hold the only copy. If no volume has newer data, accept the loss with `kubectl patch configmap \
-     {config_map} --type merge --patch '{{\"data\":{{\"{key}\":null}}}}'`. See docs/operations/recovery.md"
+     claim, which may hold the only copy. If neither a volume nor the archive has newer data, accept the loss with \
+     `kubectl patch configmap {config_map} --type merge --patch '{{\"data\":{{\"{key}\":null}}}}'`. See \
+     docs/operations/recovery.md"
 )]
 struct RolledBack {
     found: u64,

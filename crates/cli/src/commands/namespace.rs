@@ -184,9 +184,9 @@ impl Listed<7> for Namespace {
         };
         let [queues, messages, bytes] = usage(self);
         [
-            self.name.clone(),
+            format!("{}{}", self.name, if self.paused { " (paused)" } else { "" }),
             self.replicas.to_string(),
-            format!("{}{change}{}", nodes_text(&self.node_ids), if self.paused { " (paused)" } else { "" }),
+            format!("{}{change}", nodes_text(&self.node_ids)),
             leader_text(self),
             amount_text(queues, |count| count.to_string()),
             amount_text(messages, |count| count.to_string()),

@@ -23,12 +23,16 @@ use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{EntryPayload, Membership, RaftLogReader as _, StorageHelper};
 use prometheus::Registry;
 
-use crate::raft::codec::encode_applied;
+use crate::raft::codec::{decode_entry, encode_applied};
+use crate::raft::log_hash;
 use crate::raft::log_store::LogStore;
 use crate::raft::state_machine::{ApplyObserver, StateMachine};
 use crate::replica::lifecycle::ReplicaStores;
 use crate::runtime::blocking;
 use crate::types::{GroupId, LogId, NodeAddress, NodeId, StoredMembership};
+
+/// The amount of the log that is read at a time to compare histories.
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// The log and state store of a stopped replica, with all entries applied up to its commit index.
 pub struct SalvagedReplica {
@@ -136,6 +140,28 @@ impl SalvagedReplica {
         Ok(self.state.machine().catalog_after(changes).map_err(io::Error::other)?)
     }
 
+    /// Returns the [hash](log_hash) of the log at `committed_index`, or `None` if no entry has been hashed since a
+    /// restore or a salvage.
+    pub fn committed_hash(&self) -> Option<u64> {
+        Some(self.state.log_hash()).filter(|hash| *hash != 0)
+    }
+
+    /// Returns whether the log has `hash` at `index`, which must not exceed `committed_index`. Returns `None` if the
+    /// entries after it have been purged.
+    pub async fn has_hash(&self, mut index: u64, mut hash: u64) -> Result<Option<bool>, SalvageError> {
+        while index < self.committed_index {
+            let entries = self.log.read_applied(index, self.committed_index, READ_BYTES_MAX).await?;
+            if entries.is_empty() {
+                return Ok(None);
+            }
+            for entry in entries {
+                hash = log_hash::extend(hash, &decode_entry(entry).map_err(io::Error::from)?);
+                index += 1;
+            }
+        }
+        Ok(self.committed_hash().map(|committed| committed == hash))
+    }
+
     /// Returns the index of the last log entry.
     pub fn last_index(&self) -> u64 {
         self.last.index
@@ -148,7 +174,7 @@ impl SalvagedReplica {
 
     /// Applies the entire log, then makes this node the group's only member, with the given `address` and `cluster_id`.
     /// Namespaces whose groups are in `kept` are placed on this node alone. All other namespaces are removed from the
-    /// catalog. The namespace is paused.
+    /// catalog. The namespace is paused. Returns the names of the users, which only the system group has.
     ///
     /// Do not start a node with these stores until this call has succeeded. The call is safe to retry.
     pub async fn force_single_member(
@@ -156,7 +182,7 @@ impl SalvagedReplica {
         cluster_id: u64,
         address: NodeAddress,
         kept: &[GroupId],
-    ) -> Result<(), SalvageError> {
+    ) -> Result<Vec<String>, SalvageError> {
         let SalvagedReplica { node_id, mut log, mut state, last, next_index, recovery_point_ms, .. } = self;
         let entries = log.entries_stream(next_index..=last.index).await;
         state.apply(Box::pin(entries.map(|entry| entry.map(|entry| (entry, None))))).await?;
@@ -164,6 +190,7 @@ impl SalvagedReplica {
             let reason = format!("the last applied entry is {}, but the log ends at {last}", state.applied_index());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason).into());
         }
+        let users = state.machine().users(None, usize::MAX).into_iter().map(|user| user.name).collect();
         let alone = BTreeMap::from([(node_id, address)]);
         let membership = Membership::new(vec![BTreeSet::from([node_id])], alone)
             .map_err(|error| io::Error::other(error.to_string()))?;
@@ -183,6 +210,6 @@ impl SalvagedReplica {
         })?;
         // Purge the log, so that Raft loads the new membership from the state store instead of from an old log entry.
         log.purge(last).await?;
-        Ok(())
+        Ok(users)
     }
 }

@@ -165,6 +165,11 @@ impl StateMachine {
         self.last_applied.map_or(0, |applied| applied.index)
     }
 
+    /// Returns the [hash](log_hash) of the applied entries.
+    pub(crate) fn log_hash(&self) -> u64 {
+        self.log_hash
+    }
+
     pub(crate) fn last_applied(&self) -> Option<LogId> {
         self.last_applied
     }

@@ -9,6 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::salvage::{SurvivingLog, Survivor};
 use crate::config::Config;
+use crate::node::error::ServerError;
 
 /// The number of namespaces that are compared at a time.
 const CONCURRENCY: usize = 4;
@@ -25,7 +26,10 @@ pub enum ComparisonError {
     /// The log positions of different clusters are unrelated.
     #[error("the archive belongs to another cluster, {0}; set `archive_url` to the location that this cluster wrote")]
     Foreign(ClusterId),
-    /// The archive has more entries than the replica, but ends at an earlier time.
+    /// The node's log is unreadable.
+    #[error("the node's log cannot be read: {0}")]
+    Log(#[source] Box<ServerError>),
+    /// The archive has more entries than the replica but ends at an earlier time, and no hash shows why.
     #[error("the archive has more entries but ends earlier; the cluster was rolled back, or its time was set back")]
     Diverged,
 }
@@ -39,6 +43,8 @@ pub enum Newer {
     Survivor,
     /// Both are equal, or neither has the namespace.
     Neither,
+    /// Each of them, because their histories have forked.
+    Both,
 }
 
 /// The end of a namespace's archive.
@@ -79,6 +85,8 @@ pub enum Recommendation {
     Salvage,
     /// Combine both, because the archive is newer for only some namespaces.
     Mixed,
+    /// Choose a history, because the node and the archive have different ones.
+    Forked,
     /// None, because the archive may be newer but could not be compared.
     Unknown,
 }
@@ -92,6 +100,9 @@ impl Comparison {
             Comparison::Namespaces(namespaces) => namespaces,
         };
         let any = |newer| namespaces.iter().any(|(_, result)| result.as_ref().ok().map(|it| it.newer) == newer);
+        if any(Some(Newer::Both)) {
+            return Recommendation::Forked;
+        }
         match (any(Some(Newer::Archive)), any(Some(Newer::Survivor)), any(None)) {
             (true, false, false) => Recommendation::Archive,
             (true, ..) => Recommendation::Mixed,
@@ -105,48 +116,86 @@ impl Comparison {
 /// nothing. A namespace that only the archive knows shows as a newer `default`, which has the catalog.
 pub async fn compare(config: &Config, survivor: &Survivor) -> Comparison {
     let Some(url) = &config.archive_url else { return Comparison::NoArchive };
-    let plan = match plan(url, config, survivor).await {
-        Ok(plan) => plan,
+    let (plan, is_fork_recorded) = match plan(url, config, survivor).await {
+        Ok(planned) => planned,
         Err(error) => return Comparison::Failed(error),
     };
     let mut replicas = vec![(DEFAULT_NAMESPACE, DEFAULT_GROUP, Some(SurvivingLog::from(&survivor.system)))];
     replicas.extend(survivor.kept.iter().map(|kept| (&*kept.record.name, kept.record.group_id, Some(kept.log))));
     replicas.extend(survivor.dropped.iter().map(|record| (&*record.name, record.group_id, None)));
     let plan = &plan;
-    let results = stream::iter(replicas)
-        .map(|(name, group_id, log)| async move { (name.to_owned(), compare_group(plan, group_id, log).await) });
+    let results = stream::iter(replicas).map(|(name, group_id, log)| async move {
+        (name.to_owned(), compare_group(plan, survivor, group_id, log, is_fork_recorded).await)
+    });
     Comparison::Namespaces(results.buffered(CONCURRENCY).collect().await)
 }
 
-async fn plan(url: &str, config: &Config, survivor: &Survivor) -> Result<Plan, ComparisonError> {
+/// Returns the plan of a restore, and whether the cluster has recorded that this archive has another history.
+async fn plan(url: &str, config: &Config, survivor: &Survivor) -> Result<(Plan, bool), ComparisonError> {
     let key = config.archive_key_file.as_deref().map(Key::read).transpose()?;
     let repository = Repository::open(&url.parse::<Location>()?, key.as_ref()).await?;
     let plan = repository.plan(&Target::Latest).await?;
     if survivor.system.machine().cluster_id().is_some_and(|own| own != plan.cluster_id) {
         return Err(ComparisonError::Foreign(ClusterId(plan.cluster_id)));
     }
-    Ok(plan)
+    let forked = survivor.system.machine().forked_archive();
+    let is_fork_recorded = forked.is_some() && forked == plan.archive_id().await?;
+    Ok((plan, is_fork_recorded))
 }
 
-async fn compare_group(plan: &Plan, group_id: GroupId, log: Option<SurvivingLog>) -> Result<Compared, ComparisonError> {
+async fn compare_group(
+    plan: &Plan,
+    survivor: &Survivor,
+    group_id: GroupId,
+    log: Option<SurvivingLog>,
+    is_fork_recorded: bool,
+) -> Result<Compared, ComparisonError> {
     let archived =
         if plan.root.base.group_id == group_id { Some(plan.root.clone()) } else { plan.group(group_id).await? };
     let newer = match (&archived, log) {
         (None, None) => Newer::Neither,
         (None, Some(_)) => Newer::Survivor,
         (Some(_), None) => Newer::Archive,
-        (Some(archived), Some(log)) => {
-            let newer = newer(log, archived.last_index, last_term(archived)).await?;
-            // The time of a backup is that of its start, so it may precede its entries.
-            let ends_earlier = plan.target == Target::Latest && archived.recovery_point_ms < log.committed_time_ms;
-            if newer == Newer::Archive && ends_earlier {
-                return Err(ComparisonError::Diverged);
+        // The record is itself an entry of the system group that the archive will never have.
+        (Some(_), Some(_)) if is_fork_recorded && group_id == DEFAULT_GROUP => Newer::Both,
+        (Some(archived), Some(log)) => match is_same_history(plan, survivor, archived, log).await? {
+            Some(true) => newer(log, archived.last_index, last_term(archived)).await?,
+            Some(false) => Newer::Both,
+            None if is_fork_recorded => Newer::Both,
+            None => {
+                let newer = newer(log, archived.last_index, last_term(archived)).await?;
+                // The time of a backup is that of its start, so it may precede its entries.
+                let ends_earlier = plan.target == Target::Latest && archived.recovery_point_ms < log.committed_time_ms;
+                if newer == Newer::Archive && ends_earlier {
+                    return Err(ComparisonError::Diverged);
+                }
+                newer
             }
-            newer
-        }
+        },
     };
     let archive = archived.map(|it| ArchiveEnd { last_index: it.last_index, time_ms: it.recovery_point_ms });
     Ok(Compared { newer, archive })
+}
+
+/// Compares the hashes at the lower of the two committed ends. Returns `None` if the longer log does not reach back
+/// that far.
+async fn is_same_history(
+    plan: &Plan,
+    survivor: &Survivor,
+    archived: &GroupPlan,
+    log: SurvivingLog,
+) -> Result<Option<bool>, ComparisonError> {
+    let (group_id, index) = (archived.base.group_id, archived.last_index.min(log.committed_index));
+    let hash = match plan.hash_at(group_id, index).await {
+        // A restore does not read the log before its base, so damage there must not hide that the archive is newer.
+        Err(dwell_backup::Error::Corrupt { .. }) if index < archived.base.position.index => None,
+        hash => hash?,
+    };
+    let Some(hash) = hash else { return Ok(None) };
+    if index == log.committed_index {
+        return Ok(log.committed_hash.map(|committed| committed == hash));
+    }
+    survivor.has_hash(group_id, index, hash).await.map_err(|error| ComparisonError::Log(Box::new(error)))
 }
 
 /// Compares a log with an archive whose last entry has `index` and `term`. The term is awaited only if it matters.
@@ -184,6 +233,7 @@ mod tests {
             last_index: 20,
             last_term: 3,
             committed_index: 10,
+            committed_hash: None,
             committed_time_ms: 0,
             recovery_point_ms: 0,
         };
@@ -208,6 +258,8 @@ mod tests {
             ([neither, survivor], Recommendation::Salvage),
             ([survivor, archive], Recommendation::Mixed),
             ([archive, None], Recommendation::Mixed),
+            ([Some(Newer::Both), None], Recommendation::Forked),
+            ([archive, Some(Newer::Both)], Recommendation::Forked),
             ([survivor, None], Recommendation::Unknown),
         ] {
             let compared = results.map(|newer| newer.map(|newer| Compared { newer, archive: None }));

@@ -38,8 +38,9 @@ pub enum LogError {
     /// node cannot safely recover from its peers.
     #[error(
         "the data directory was rolled back: its log ends with batch {found}, but this node has acknowledged batch \
-         {acknowledged}. Put the current directory back, or replace the node using a new node ID. If no node has newer \
-         data, delete {} to accept the loss. See docs/operations/recovery.md",
+         {acknowledged}. Put the current directory back, or replace the node using a new node ID. If neither another \
+         node nor the archive has newer data, delete {} to accept the loss. See \
+         docs/operations/recovery.md#a-data-directory-was-rolled-back",
         witness.display()
     )]
     RolledBack {

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dwell_backup::Repository;
 use dwell_client::{Client, NamespaceSettings, Permission, PublishMessage, QueueSettings, Target};
@@ -45,6 +45,19 @@ async fn salvage(node: &LocalNode, archive: &Path, more: &[&str]) -> Value {
     let output =
         command.arg(node.data_directory()).args(more).env("DWELL_ARCHIVE_URL", archive).output().await.unwrap();
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+/// Waits until the archive has everything that the namespace of `client` has confirmed.
+async fn until_archived(client: &Client, archive: &Path, namespace: &str) {
+    let index = client.create_backup(None).await.unwrap().begin.index;
+    until("the archive has everything", async || {
+        let Ok(repository) = Repository::open(&archive.to_str().unwrap().parse().unwrap(), None).await else {
+            return false;
+        };
+        let plan = repository.plan_namespace(&dwell_backup::Target::Latest, namespace).await;
+        plan.is_ok_and(|plan| plan.last_index >= index)
+    })
+    .await;
 }
 
 async fn copy(from: &Path, to: &Path) {
@@ -95,6 +108,75 @@ async fn a_salvage_recommends_a_newer_archive_and_starts_paused() {
     shop.recall(job).await.unwrap();
     assert!(shop.resume_namespace("shop").await.unwrap());
     assert_eq!(shop.queue_counts(QUEUE).await.unwrap().ready, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_salvage_reports_a_fork_whichever_history_is_longer_and_names_its_users() {
+    let (archive, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let settings = [("DWELL_ARCHIVE_URL", archive.path().to_str().unwrap()), ("DWELL_ARCHIVE_INTERVAL_MS", "200")];
+    let cluster = TestCluster::start_nodes(1, &settings).await.unwrap();
+    let (node, client) = (cluster.node(1).unwrap(), cluster.client());
+    let (data, older) = (node.data_directory(), node.data_directory().with_extension("older"));
+    client.add_user("leaver", None, true, Permission::default(), None).await.unwrap();
+    client.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
+    let shop = client.with_namespace("shop");
+    let publish_many = async |count| {
+        for _ in 0..count {
+            publish(&shop).await;
+        }
+    };
+    publish_many(1).await;
+    node.stop().await.unwrap();
+    copy(&data, &older).await;
+    node.start().unwrap();
+    publish_many(20).await;
+    until_archived(&shop, archive.path(), "shop").await;
+    node.kill().await.unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&older, &data).unwrap();
+    fs::remove_file(node.external_witness_file()).unwrap();
+    assert_eq!(salvage(node, archive.path(), &[]).await["recommendation"], "archive");
+
+    // The node does not see the old archive, so only the hashes reveal the fork.
+    for count in [2, 60] {
+        node.start_with(&[("DWELL_ARCHIVE_URL", elsewhere.path().to_str().unwrap())]).unwrap();
+        publish_many(count).await;
+        node.stop().await.unwrap();
+        let report = salvage(node, archive.path(), &[]).await;
+        assert_eq!(report["recommendation"], "forked", "{report}");
+        assert_eq!(report["archive"]["namespaces"][1]["newer"], "both", "{report}");
+    }
+    let report = salvage(node, elsewhere.path(), &["--accept-loss"]).await;
+    assert_eq!(report["users"], json!(["leaver"]), "{report}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_that_missed_a_step_back_in_time_is_older_than_the_archive() {
+    let archive = TempDir::new().unwrap();
+    let settings = [("DWELL_ARCHIVE_URL", archive.path().to_str().unwrap()), ("DWELL_ARCHIVE_INTERVAL_MS", "200")];
+    let cluster = TestCluster::start_nodes(1, &settings).await.unwrap();
+    let (node, client) = (cluster.node(1).unwrap(), cluster.client());
+    let (data, older) = (node.data_directory(), node.data_directory().with_extension("older"));
+    let shell = Shell { servers: cluster.client_addresses() };
+    let ahead = humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(2 * 86_400));
+    shell.query(&format!("cluster time set --to {ahead} --yes")).await;
+    let job = publish(&client).await;
+    until_archived(&client, archive.path(), "default").await;
+    node.stop().await.unwrap();
+    copy(&data, &older).await;
+    node.start().unwrap();
+    publish(&client).await;
+    shell.query("cluster time set --to agreed --yes").await;
+    client.recall(job).await.unwrap();
+    until_archived(&client, archive.path(), "default").await;
+    node.kill().await.unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&older, &data).unwrap();
+
+    let report = salvage(node, archive.path(), &[]).await;
+    assert_eq!(report["recommendation"], "archive", "{report}");
+    let point = humantime::parse_rfc3339(report["recovery_point"].as_str().unwrap()).unwrap();
+    assert!(point <= SystemTime::now(), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -177,7 +259,7 @@ async fn a_restore_names_its_users_and_keeps_the_recovery_point_of_paused_data()
     assert_eq!(paused.restore(&first, 1).await.unwrap()["users"], json!(["leaver"]));
     paused.start().await.resume_namespace("default").await.unwrap();
     let servers = paused.cluster.client_addresses();
-    assert_ne!(create(&second, &servers, None).await.unwrap()["recovery_point"], point);
+    assert_eq!(create(&second, &servers, None).await.unwrap()["recovery_point"], point, "`shop` is still paused");
 
     // Only the first member hosts `shop`.
     let fresh = Fresh::new(3);

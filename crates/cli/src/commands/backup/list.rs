@@ -46,7 +46,7 @@ impl Listed<5> for Backup {
             bases => bases.len().to_string(),
         };
         let cluster = format!("{:016x}", self.cluster_id);
-        [self.id.clone(), time_text(self.recovery_point_ms), cluster, namespaces, bytes_text(self.size_bytes())]
+        [self.id.clone(), time_text(self.restored_point_ms()), cluster, namespaces, bytes_text(self.size_bytes())]
     }
 
     fn to_json(&self) -> Value {
@@ -55,7 +55,7 @@ impl Listed<5> for Backup {
             .map(|base| json!({ "name": base.namespace, "index": base.position.index, "bytes": base.size_bytes() }));
         json!({
             "backup": self.id,
-            "recovery_point": time_text(self.recovery_point_ms),
+            "recovery_point": time_text(self.restored_point_ms()),
             "cluster_id": format!("{:016x}", self.cluster_id),
             "bytes": self.size_bytes(),
             "namespaces": namespaces.collect::<Vec<_>>(),

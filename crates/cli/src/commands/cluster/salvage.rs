@@ -4,7 +4,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use dwell_server::Config;
 use dwell_server::offline::comparison::{Compared, Comparison, Newer, Recommendation, compare};
-use dwell_server::offline::salvage::{self, SurvivingNamespace, Survivor};
+use dwell_server::offline::salvage::{self, Salvaged, SurvivingNamespace, Survivor};
 use serde_json::{Value, json};
 
 use crate::arguments::{ConfirmArguments, GlobalArguments, NodeArguments};
@@ -33,9 +33,14 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
     let (file, overrides) = node.into_overrides();
     let config = Config::load(file.as_deref(), overrides).context("nothing was changed")?;
     let directory = config.data_dir.display().to_string();
-    let survivor = salvage::inspect(&config)
-        .await
-        .with_context(|| format!("cannot inspect {directory} (the node must be stopped); nothing was changed"))?;
+    let survivor = salvage::inspect(&config).await.map_err(|error| {
+        let hint = if salvage::is_rolled_back(&error) {
+            "to compare it with the archive, do the dry run on a copy with another `cluster_id_file`"
+        } else {
+            "the node must be stopped"
+        };
+        anyhow::Error::new(error).context(format!("cannot inspect {directory} ({hint}); nothing was changed"))
+    })?;
     let (mut value, mut rows) = describe_survivor(&config, &survivor);
     let comparison = compare(&config, &survivor).await;
     let (archive, archive_rows) = describe_comparison(&comparison);
@@ -53,18 +58,22 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
         }
     }
 
-    if recommendation != Recommendation::Salvage {
-        output::notice(global.output, advice);
+    if let Some(warning) = warning(recommendation) {
+        output::notice(global.output, &format!("warning: {warning}"));
     }
+    let lost = lost_nodes(&config, &survivor);
+    let without = if lost.is_empty() { String::new() } else { format!(" without nodes {lost:?}") };
     confirm.ask(&format!(
-        "This starts a new cluster without nodes {:?}. It loses the writes that this node lacks, and {}.",
-        lost_nodes(&config, &survivor),
+        "This starts a new cluster{without}. It loses the writes that this node lacks, and {}.",
         output::plural(survivor.dropped.len(), "namespace")
     ))?;
     let interrupted = || format!("salvage did not finish; run it again before starting the node in {directory}");
-    let cluster_id = salvage::force_new_cluster(&config, survivor).await.with_context(interrupted)?;
+    let Salvaged { cluster_id, users } =
+        salvage::force_new_cluster(&config, survivor).await.with_context(interrupted)?;
     value["cluster_id"] = json!(cluster_id.to_string());
     rows.push(("new cluster", format!("{cluster_id} (node {} only)", config.node_id)));
+    rows.push(("users", if users.is_empty() { "none".to_owned() } else { users.join(", ") }));
+    value["users"] = json!(users);
     output::record(global.output, &rows, value)?;
     output::notice(
         global.output,
@@ -88,6 +97,7 @@ fn describe_survivor(config: &Config, survivor: &Survivor) -> (Value, Rows) {
     let members: Vec<u64> = system.members.keys().copied().collect();
     let recovery_point = time(survivor.recovery_point_ms());
     let lost = lost_nodes(config, survivor);
+    let by = if lost.is_empty() { String::new() } else { format!(" by nodes {lost:?}") };
     let mut rows = vec![
         ("node", format!("{}, in {directory}", config.node_id)),
         ("previous members", format!("{members:?}")),
@@ -95,7 +105,7 @@ fn describe_survivor(config: &Config, survivor: &Survivor) -> (Value, Rows) {
         ("known committed", format!("up to index {}", system.committed_index)),
         ("latest term", system.term.to_string()),
         ("recovery point", recovery_point.clone()),
-        ("may be lost", format!("writes confirmed by nodes {lost:?} after the recovery point")),
+        ("may be lost", format!("writes confirmed{by} after the recovery point")),
     ];
     let (mut kept, mut dropped) = (Vec::new(), Vec::new());
     for SurvivingNamespace { record, log } in &survivor.kept {
@@ -123,6 +133,7 @@ fn describe_survivor(config: &Config, survivor: &Survivor) -> (Value, Rows) {
         "namespaces_kept": kept,
         "namespaces_dropped": dropped,
         "cluster_id": null,
+        "users": null,
     });
     (value, rows)
 }
@@ -155,6 +166,7 @@ fn describe_namespace(Compared { newer, archive }: &Compared) -> (Value, String)
     let (newer, verdict) = match newer {
         Newer::Archive => (Some("archive"), "newer than this node"),
         Newer::Survivor => (Some("node"), "older than this node"),
+        Newer::Both => (Some("both"), "forked from this node's history"),
         Newer::Neither => (None, "the same as this node"),
     };
     let value = json!({
@@ -184,8 +196,30 @@ fn describe_recommendation(recommendation: Recommendation) -> (&'static str, &'s
             "the archive is newer for only some namespaces, so combine it with this node as in \
              docs/operations/recovery.md",
         ),
+        Recommendation::Forked => (
+            "forked",
+            "this node and the archive have forked, and each has writes that the other lacks, so choose a history as \
+             in docs/operations/archive.md#forks",
+        ),
         Recommendation::Unknown => {
             ("unknown", "the archive could not be compared and may be newer, so correct that and repeat the dry run")
+        }
+    }
+}
+
+/// Returns what a salvage against the recommendation loses.
+fn warning(recommendation: Recommendation) -> Option<&'static str> {
+    match recommendation {
+        Recommendation::Salvage => None,
+        Recommendation::Archive => Some("the archive is newer than this node; a salvage leaves out its later writes"),
+        Recommendation::Mixed => {
+            Some("the archive is newer for some namespaces; a salvage leaves out their later writes")
+        }
+        Recommendation::Forked => {
+            Some("the archive has another history; a salvage leaves out its writes since the fork")
+        }
+        Recommendation::Unknown => {
+            Some("the archive could not be compared; a salvage may leave out writes that it has")
         }
     }
 }
