@@ -120,6 +120,7 @@ impl Log {
             queue,
             groups,
             cleaning: Mutex::new(()),
+            size_before_cleaning: Mutex::new(None),
             writing: Mutex::new(()),
             voting: RwLock::new(()),
             metrics,
@@ -204,6 +205,13 @@ impl GroupLogs for Log {
     fn idle_bytes(&self) -> u64 {
         // Allow for one extra file, because raft-engine copies live entries out of old files before releasing them.
         self.options.purge_threshold_bytes + self.options.file_bytes
+    }
+
+    fn cleanup_bytes(&self) -> u64 {
+        let used = self.used_bytes();
+        // The copies of a running cleanup use the space that was set aside for them, and need none of their own.
+        let before = self.shared.size_before_cleaning.lock().map_or(used, |before| before.min(used));
+        before.saturating_sub(self.idle_bytes()).saturating_sub(used - before)
     }
 
     fn groups(&self) -> Vec<u64> {

@@ -285,6 +285,10 @@ impl GroupLogs for SimulatedLogs {
         1 << 20
     }
 
+    fn cleanup_bytes(&self) -> u64 {
+        0
+    }
+
     fn groups(&self) -> Vec<u64> {
         let view = self.shared.view.lock();
         view.current.iter().filter(|(_, log)| !log.values.is_empty()).map(|(group, _)| *group).collect()

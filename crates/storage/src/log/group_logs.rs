@@ -40,6 +40,10 @@ pub trait GroupLogs: Send + Sync + 'static {
     /// exceeds this size.
     fn idle_bytes(&self) -> u64;
 
+    /// Returns the disk space that cleaning up old files may still need, in bytes. It can copy all entries before it
+    /// deletes any file, so this is the size of the log beyond [`Self::idle_bytes`].
+    fn cleanup_bytes(&self) -> u64;
+
     /// Returns the IDs of the Raft groups that have any data on disk, in no particular order.
     fn groups(&self) -> Vec<u64>;
 

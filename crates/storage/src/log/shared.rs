@@ -22,6 +22,8 @@ pub(super) struct Shared {
     /// The lock held while old files are cleaned up, and while a batch replaces entries. Its holder must not wait
     /// for the writer.
     pub cleaning: Mutex<()>,
+    /// The size of the log at the start of the cleanup that is running, if any.
+    pub size_before_cleaning: Mutex<Option<u64>>,
     /// The lock held while a batch is written. It is taken after `cleaning`.
     pub writing: Mutex<()>,
     /// The lock that protects the Raft vote backup files while they are being written. All groups share these files,

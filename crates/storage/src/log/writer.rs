@@ -193,7 +193,9 @@ impl Cleaner {
     pub fn run(self) {
         while self.compacted.recv().is_ok() {
             let cleaning = self.shared.cleaning.lock();
+            *self.shared.size_before_cleaning.lock() = Some(self.shared.engine.get_used_size() as u64);
             let cleaned = catch_unwind(AssertUnwindSafe(|| self.shared.engine.purge_expired_files()));
+            *self.shared.size_before_cleaning.lock() = None;
             drop(cleaning);
             let error = match cleaned {
                 Ok(Ok(heavy_groups)) => {
@@ -257,6 +259,23 @@ mod tests {
         assert!((&mut failed).now_or_never().is_none());
         super::fail(&log.shared, LogError::failed("cleanup"), Vec::new());
         assert!(matches!(block_on(failed), LogError::Failed(_)));
+    }
+
+    #[test]
+    fn what_a_running_cleanup_has_written_needs_no_more_space() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = LogOptions { file_bytes: 1 << 20, purge_threshold_bytes: 1 << 20, ..LogOptions::default() };
+        let log = Log::open(directory.path(), options).unwrap();
+        for index in 1..=8 {
+            let (sender, receiver) = mpsc::channel();
+            let written: Written = Box::new(move |result| drop(sender.send(result)));
+            block_on(log.append(1, vec![LogEntry::new(index, vec![0; 1 << 20].into())], written)).unwrap();
+            receiver.recv().unwrap().unwrap();
+        }
+        let excess = log.used_bytes() - log.idle_bytes();
+        assert_eq!(log.cleanup_bytes(), excess);
+        *log.shared.size_before_cleaning.lock() = Some(log.used_bytes() - (1 << 20));
+        assert_eq!(log.cleanup_bytes(), excess - (2 << 20));
     }
 
     #[test]

@@ -26,8 +26,8 @@ pub(super) struct DiskBudget {
     pub compaction_bytes: u64,
     /// The growth of the log before any file is reused.
     pub log_bytes: u64,
-    /// The size of the log beyond that of an idle log. Cleaning up old files can copy all of it before any is deleted.
-    pub log_excess_bytes: u64,
+    /// The entries that the cleanup of a long log may copy before it deletes their files.
+    pub log_cleanup_bytes: u64,
     /// The publishes that were admitted but are not committed yet.
     pub in_flight_bytes: u64,
 }
@@ -35,7 +35,7 @@ pub(super) struct DiskBudget {
 impl DiskBudget {
     /// Returns the space that the node needs for the data that it has already accepted.
     pub fn reserve_bytes(&self) -> u64 {
-        let log_bytes = self.log_bytes + self.log_excess_bytes;
+        let log_bytes = self.log_bytes + self.log_cleanup_bytes;
         self.unflushed_bytes + self.compaction_bytes + log_bytes + COPIES_PER_ENTRY * self.in_flight_bytes
     }
 
@@ -52,7 +52,7 @@ impl DiskBudget {
     /// Returns whether the log must shrink even if the archive lacks its entries. Each byte that it grows takes two of
     /// the headroom, so it can still grow by half before publishes are rejected.
     pub fn needs_shorter_log(&self) -> bool {
-        self.log_excess_bytes > 0 && self.headroom_bytes() < self.log_excess_bytes + self.watermark_bytes / 4
+        self.log_cleanup_bytes > 0 && self.headroom_bytes() < self.log_cleanup_bytes + self.watermark_bytes / 4
     }
 
     /// Returns whether to reject publishes. `was_exhausted` adds hysteresis, to prevent flapping.
@@ -119,14 +119,14 @@ mod tests {
         let with_log = |mebibytes: u64| DiskBudget {
             free_bytes: (4000 - mebibytes) << 20,
             watermark_bytes: 400 << 20,
-            log_excess_bytes: mebibytes << 20,
+            log_cleanup_bytes: mebibytes << 20,
             ..DiskBudget::default()
         };
         let first = |is_reached: fn(DiskBudget) -> bool| (0..4000).find(|size| is_reached(with_log(*size))).unwrap();
         assert_eq!(first(|budget| budget.needs_reclaim()), 1167);
         assert_eq!(first(|budget| budget.needs_shorter_log()), 1167);
         assert_eq!(first(|budget| budget.is_exhausted(false)), 1801);
-        assert_eq!(first(|budget| budget.free_bytes < budget.log_excess_bytes), 2001);
+        assert_eq!(first(|budget| budget.free_bytes < budget.log_cleanup_bytes), 2001);
         assert!(!with_free(100).needs_shorter_log(), "a short log frees nothing");
     }
 

@@ -63,14 +63,13 @@ impl Disk {
 
     /// Completes `budget` with the claims of the stores, and records it.
     pub fn update(&self, budget: DiskBudget, state: &StateResources, system: &Group) -> DiskBudget {
-        let (used_bytes, idle_bytes) = (system.logs().used_bytes(), system.logs().idle_bytes());
         // The scan also counts the log files that await reuse.
-        let log_bytes = used_bytes.max(self.taken.lock().log_bytes);
+        let log_bytes = system.logs().used_bytes().max(self.taken.lock().log_bytes);
         let budget = DiskBudget {
             unflushed_bytes: state.unflushed_bytes(),
             compaction_bytes: self.compaction_bytes.load(Ordering::Relaxed),
-            log_bytes: idle_bytes.saturating_sub(log_bytes),
-            log_excess_bytes: used_bytes.saturating_sub(idle_bytes),
+            log_bytes: system.logs().idle_bytes().saturating_sub(log_bytes),
+            log_cleanup_bytes: system.logs().cleanup_bytes(),
             ..budget
         };
         *self.budget.lock() = Some(budget);

@@ -55,7 +55,7 @@ pub enum Exhausted {
     /// Free disk space is too low.
     #[error(
         "publishing blocked: the data disk has only {} free (`disk_free_watermark_bytes` is {}, and another {} are \
-         reserved for compaction and flushes); consume or delete messages, or enlarge the disk",
+         reserved for compaction, flushes and the log); consume or delete messages, or enlarge the disk",
         format_bytes(*free),
         format_bytes(*limit),
         format_bytes(*reserve)
