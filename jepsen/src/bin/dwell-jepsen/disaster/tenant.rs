@@ -31,7 +31,7 @@ pub struct Tenant {
 }
 
 impl Tenant {
-    /// Creates the namespace, and performs each kind of operation once.
+    /// Creates the namespace, and performs each kind of operation twice. A salvage cannot vouch for the last one.
     pub async fn create(client: &Client, name: &str) -> anyhow::Result<Arc<Tenant>> {
         if name != DEFAULT_NAMESPACE {
             let create = || client.create_namespace(name, NamespaceSettings::default().replicas(3));
@@ -39,6 +39,7 @@ impl Tenant {
         }
         let tenant = Tenant { client: client.with_namespace(name), records: Mutex::default() };
         tenant.client.declare_queue(QUEUE, QueueSettings::default()).await?;
+        tenant.round().await?;
         tenant.round().await?;
         Ok(Arc::new(tenant))
     }

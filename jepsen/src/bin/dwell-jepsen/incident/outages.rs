@@ -5,8 +5,9 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context as _, ensure};
 use dwell_client::{PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalCluster;
+use futures::future::try_join_all;
 use rand::{Rng as _, RngExt as _};
-use tokio::time::{interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::site::{ARCHIVE, Plan, Site};
 use crate::disaster::restore::{AGE_MAX, READY_TIMEOUT};
@@ -15,8 +16,9 @@ const DISK_BYTES: u64 = 384 << 20;
 const WATERMARK_BYTES: u64 = 48 << 20;
 const BALLAST_QUEUE: &str = "ballast";
 const BALLAST_BYTES: usize = 200 << 10;
-/// The interval between ballast messages, which amounts to 8 MB a second.
-const BALLAST_INTERVAL: Duration = Duration::from_millis(25);
+const BALLAST_BATCH: u32 = 8;
+/// The interval between batches of ballast, which amounts to 8 MB a second.
+const BALLAST_INTERVAL: Duration = Duration::from_millis(200);
 const FAILOVERS: usize = 5;
 /// The number of failovers after which the bucket is reachable for a moment.
 const FAILOVERS_PER_OUTAGE: usize = 3;
@@ -35,12 +37,12 @@ pub async fn long_outage(plan: Plan<'_>) -> anyhow::Result<()> {
     println!("the bucket is unreachable");
     site.proxy.set_reachable(false);
     let mut pace = interval(BALLAST_INTERVAL);
-    for _ in 0..DISK_BYTES / BALLAST_BYTES as u64 {
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for _ in 0..DISK_BYTES / BALLAST_BYTES as u64 / u64::from(BALLAST_BATCH) {
         pace.tick().await;
-        client.publish_one(message.clone()).await.context("a publish failed")?;
-        for delivery in client.receive(BALLAST_QUEUE, 1, AGE_MAX).await? {
-            delivery.ack().await?;
-        }
+        client.publish(vec![message.clone(); BALLAST_BATCH as usize]).await.context("a publish failed")?;
+        let deliveries = client.receive(BALLAST_QUEUE, BALLAST_BATCH, AGE_MAX).await?;
+        try_join_all(deliveries.into_iter().map(async |delivery| delivery.ack().await)).await?;
     }
     for node in site.cluster.nodes() {
         node.check_alive()?;
