@@ -124,8 +124,8 @@ const (
 	ErrorReason_ERROR_REASON_CONSUMER_REQUIRED ErrorReason = 9013
 	// The exchange has bindings, and `if_unused` is set. Metadata: `exchange`.
 	ErrorReason_ERROR_REASON_EXCHANGE_IN_USE ErrorReason = 9014
-	// The change would remove the last administrator, single sign-on manages the user, or the cluster already has its
-	// first user.
+	// The change would remove the last administrator, single sign-on or the setting `certificate_users` manages the
+	// user, or the cluster already has its first user.
 	ErrorReason_ERROR_REASON_USER_CHANGE_REFUSED ErrorReason = 9015
 	// The namespace is built in or is being deleted.
 	ErrorReason_ERROR_REASON_NAMESPACE_CHANGE_REFUSED ErrorReason = 9016

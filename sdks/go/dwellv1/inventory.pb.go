@@ -648,7 +648,8 @@ type Selection struct {
 	// default. Check `MutationProgress.not_found`. Cannot be combined with `all`.
 	Handles []*Handle `protobuf:"bytes,7,rep,name=handles,proto3" json:"handles,omitempty"`
 	// If true, a recall also deletes the history of the matching jobs. See `Target.forget_history`. A filter matches only
-	// messages that are still stored. Cannot be combined with both `handles` and `filter`.
+	// messages that are still stored, unless a message ID is its only condition. Cannot be combined with both `handles`
+	// and `filter`.
 	ForgetHistory bool `protobuf:"varint,8,opt,name=forget_history,json=forgetHistory,proto3" json:"forget_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
