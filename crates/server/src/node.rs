@@ -319,7 +319,9 @@ impl Node {
         group.spawn(hosting::maintain(hosting_context, config.clone()));
         let system = group.clone();
         let backlog_bytes_max = config.archive_url.as_ref().map_or(u64::MAX, |_| config.archive_backlog_bytes_max);
-        group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max, backlog_bytes_max).await });
+        let watermarks = resources.watermarks.clone();
+        let is_too_large = move |log_bytes| log_bytes > backlog_bytes_max || watermarks.needs_shorter_log();
+        group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max, is_too_large).await });
         // The `JoinSet` aborts the replica manager's task when the node stops.
         let mut hosting = JoinSet::new();
         hosting.spawn(host.run());

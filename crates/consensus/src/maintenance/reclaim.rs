@@ -36,7 +36,7 @@ const ARCHIVE_GRACE: Duration = Duration::from_secs(5);
 
 /// What to do with the log entries that the archive lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unarchived {
+enum Unarchived {
     /// They stay in the log, which may then be unable to shrink.
     Keep,
     /// They are purged if the archive is not keeping up. It gets a gap, unless another replica has them.
@@ -61,12 +61,12 @@ pub enum ReclaimError {
 /// would free little space is skipped.
 ///
 /// Call this repeatedly while disk space is low, because some work may be deferred to the next call.
-pub async fn reclaim(groups: &[Group], unarchived: Unarchived) -> Result<(), ReclaimError> {
+pub async fn reclaim(groups: &[Group]) -> Result<(), ReclaimError> {
     let mut outcome = Ok(());
     for group in groups {
         outcome = outcome.and(reclaim_state(group).await);
     }
-    outcome.and(shrink_log(groups, 0, unarchived).await)
+    outcome.and(shrink_log(groups, 0, Unarchived::Keep).await)
 }
 
 /// Helps a follower that has no disk space for the entries that it lacks. `group` must be the leader.
@@ -92,13 +92,17 @@ pub async fn shrink_for_follower(group: &Group) -> Result<(), ReclaimError> {
 }
 
 /// Keeps the node's shared Raft log below approximately `limit` bytes. With entries that the archive lacks, it may grow
-/// to `backlog_bytes_max`.
-pub async fn bound_log(system: &Group, groups: impl Fn() -> Vec<Group>, limit: u64, backlog_bytes_max: u64) {
-    let limit = limit.min(backlog_bytes_max);
+/// until `is_too_large` returns `true` for its size.
+pub async fn bound_log(
+    system: &Group,
+    groups: impl Fn() -> Vec<Group>,
+    limit: u64,
+    is_too_large: impl Fn(u64) -> bool,
+) {
     loop {
         tokio::time::sleep(LOG_SIZE_INTERVAL).await;
         let used = system.logs().used_bytes();
-        let unarchived = if used > backlog_bytes_max { Unarchived::Purge } else { Unarchived::Keep };
+        let (limit, unarchived) = if is_too_large(used) { (0, Unarchived::Purge) } else { (limit, Unarchived::Keep) };
         if used > limit
             && let Err(error) = shrink_log(&groups(), limit, unarchived).await
         {
@@ -140,10 +144,13 @@ async fn shrink_log(groups: &[Group], limit: u64, unarchived: Unarchived) -> Res
             tokio::time::sleep(PURGE_POLL_INTERVAL).await;
         }
     }
+    // A cleanup cannot delete the files that the archive holds back, and would copy their entries instead.
+    if groups.iter().any(|group| group.purges().is_deferred()) {
+        return outcome;
+    }
     logs.clean(group_id)?;
-    // Log files are deleted asynchronously. If the archive holds them back, waiting would only delay the next decision.
-    let is_deferred = groups.iter().any(|group| group.purges().is_deferred());
-    while !is_deferred && logs.used_bytes() > limit && Instant::now() < until {
+    // Log files are deleted asynchronously.
+    while logs.used_bytes() > limit && Instant::now() < until {
         tokio::time::sleep(PURGE_POLL_INTERVAL).await;
     }
     outcome

@@ -160,6 +160,11 @@ impl Watermarks {
         self.inner.disk.space()
     }
 
+    /// Returns whether the Raft log must shrink for the sake of the disk, even if the archive lacks its entries.
+    pub fn needs_shorter_log(&self) -> bool {
+        self.inner.disk.needs_shorter_log()
+    }
+
     /// Keeps the node's data within its disk. Never completes.
     pub async fn manage_disk(
         self,

@@ -156,7 +156,7 @@ settings! {
     /// How far back the archive can restore. Data that is needed only for earlier times is deleted.
     archive_retention_ms: u64 = 604_800_000, limits = 1000..=3650 * 24 * HOUR_MS;
     /// The size up to which the node's Raft log grows to keep entries that are not archived yet. Beyond it, or once
-    /// the log takes about a third of the space that is available to it, they are purged, and the archive has a gap.
+    /// the log takes about a quarter of the space that is available to it, they are purged, and the archive has a gap.
     /// The log may always grow to the size of an idle log, which is up to 320 MiB.
     archive_backlog_bytes_max: u64 = 8 << 30, limits = MIB..=TIB;
     /// The PEM file with the TLS certificate presented to clients, followed by any intermediate certificates. Setting

@@ -46,13 +46,13 @@ impl DiskBudget {
 
     /// Returns whether to reclaim space. This starts before publishes are rejected.
     pub fn needs_reclaim(&self) -> bool {
-        self.headroom_bytes() < self.watermark_bytes / 4 + self.reserve_bytes() / 2 || self.needs_shorter_log()
+        self.headroom_bytes() < self.watermark_bytes / 4 + self.reserve_bytes() / 2
     }
 
     /// Returns whether the log must shrink even if the archive lacks its entries. Each byte that it grows takes two of
-    /// the headroom, so it can still grow by half before publishes are rejected.
+    /// the headroom, so it can still double before publishes are rejected.
     pub fn needs_shorter_log(&self) -> bool {
-        self.log_cleanup_bytes > 0 && self.headroom_bytes() < self.log_cleanup_bytes + self.watermark_bytes / 4
+        self.log_cleanup_bytes > 0 && self.headroom_bytes() < 2 * self.log_cleanup_bytes + self.watermark_bytes / 4
     }
 
     /// Returns whether to reject publishes. `was_exhausted` adds hysteresis, to prevent flapping.
@@ -123,8 +123,8 @@ mod tests {
             ..DiskBudget::default()
         };
         let first = |is_reached: fn(DiskBudget) -> bool| (0..4000).find(|size| is_reached(with_log(*size))).unwrap();
-        assert_eq!(first(|budget| budget.needs_reclaim()), 1167);
-        assert_eq!(first(|budget| budget.needs_shorter_log()), 1167);
+        assert_eq!(first(|budget| budget.needs_reclaim()), 1401);
+        assert_eq!(first(|budget| budget.needs_shorter_log()), 876);
         assert_eq!(first(|budget| budget.is_exhausted(false)), 1801);
         assert_eq!(first(|budget| budget.free_bytes < budget.log_cleanup_bytes), 2001);
         assert!(!with_free(100).needs_shorter_log(), "a short log frees nothing");

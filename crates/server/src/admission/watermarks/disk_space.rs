@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dwell_consensus::group::Group;
-use dwell_consensus::maintenance::reclaim::{Unarchived, reclaim, shrink_for_follower};
+use dwell_consensus::maintenance::reclaim::{reclaim, shrink_for_follower};
 use dwell_consensus::runtime::blocking;
 use dwell_storage::data_directory::{DataDirectory, Space};
 use dwell_storage::state::{CompactionPlan, StateError, StateResources};
@@ -79,6 +79,10 @@ impl Disk {
         budget
     }
 
+    pub fn needs_shorter_log(&self) -> bool {
+        self.budget.lock().is_some_and(|budget| budget.needs_shorter_log())
+    }
+
     fn is_reclaiming(&self) -> bool {
         self.reclaim_until.lock().is_some_and(|until| Instant::now() < until)
     }
@@ -127,10 +131,8 @@ impl Disk {
     pub async fn reclaim_when_low(&self, groups: impl Fn() -> Vec<Group>) {
         let mut warned_at: Option<Instant> = None;
         loop {
-            let needs_shorter_log = self.budget.lock().is_some_and(|budget| budget.needs_shorter_log());
-            let unarchived = if needs_shorter_log { Unarchived::Purge } else { Unarchived::Keep };
             if self.is_reclaiming()
-                && let Err(error) = reclaim(&groups(), unarchived).await
+                && let Err(error) = reclaim(&groups()).await
                 && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
             {
                 warned_at = Some(Instant::now());
