@@ -108,7 +108,7 @@ async fn ranges_of(archive: &Path, name: &str) -> usize {
 }
 
 async fn is_forked(cluster: &TestCluster) -> bool {
-    let status = leader_status(&cluster.client()).await.archive.unwrap();
+    let status = cluster.nodes()[0].status().await.unwrap().archive.unwrap();
     status.error.contains("has forked") && status.recovery_point_ms.is_none()
 }
 
@@ -220,12 +220,11 @@ async fn a_copy_that_runs_beside_the_original_writes_to_no_namespace() {
     fs::remove_dir_all(&to).unwrap();
     copy_directory(&from, &to);
 
+    // Each start commits entries in both namespaces. Nothing is published, because the copy may redirect clients to the
+    // original.
     tokio::try_join!(original.restart(&settings), copy.restart(&settings)).unwrap();
     until("one of them reports the fork", async || is_forked(&original).await || is_forked(&copy).await).await;
     let (writer, other) = if is_forked(&copy).await { (original, copy) } else { (copy, original) };
-    for cluster in [&other, &writer] {
-        publish(&cluster.client().with_namespace("shop"), 3).await;
-    }
     assert_eq!(ranges_of(archive.path(), "shop").await, 1);
     assert!(is_forked(&other).await && !is_forked(&writer).await);
     let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
