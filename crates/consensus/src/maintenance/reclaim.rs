@@ -34,7 +34,7 @@ const RETENTION_FACTOR: u64 = 2;
 /// How far the archive may lag even if the log must shrink. An archive that keeps up lags less, and gets no gap.
 const ARCHIVE_GRACE: Duration = Duration::from_secs(5);
 
-/// What to do with the log entries that the archive lacks.
+/// The treatment of the log entries that the archive lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unarchived {
     /// They stay in the log, which may then be unable to shrink.

@@ -50,7 +50,7 @@ type Secrets = BTreeMap<String, Secret>;
 pub struct Reconciled {
     /// The names of the Secrets that were written.
     pub written: Vec<String>,
-    /// What the operator must do about a certificate that is due for renewal, but could not be renewed.
+    /// The remedy for a certificate that is due for renewal, but could not be renewed.
     pub warning: Option<String>,
 }
 
@@ -122,7 +122,7 @@ struct Plan<'a> {
     warning: Option<String>,
 }
 
-/// What the client certificates take from the node certificate.
+/// The properties that client certificates inherit from the node certificate.
 struct NodeCertificate {
     /// The CA certificates that clients need to verify it.
     trusted: String,

@@ -13,7 +13,7 @@ pub struct OwnedWork {
     pub id: u64,
     /// The name of the schedule or queue.
     pub name: String,
-    /// What the work does for its owner.
+    /// The action that the work performs for its owner.
     pub action: WorkAction,
     /// The user for whom the work runs.
     pub owner: Owner,

@@ -22,7 +22,7 @@ const NAMES: [&str; 6] = [
     "/arguments/name",
 ];
 
-/// What remains of the records that have the same subject. Its size is bounded, because clients choose the values.
+/// A summary of the records that have the same subject. Its size is bounded, because clients choose the values.
 #[derive(Default, Serialize)]
 pub struct Summary {
     summarized: u64,

@@ -136,7 +136,7 @@ pub struct DisasterArguments {
 
 #[derive(Debug, Clone, Args)]
 pub struct IncidentArguments {
-    /// What happens to the cluster
+    /// Incident to simulate
     pub incident: Incident,
 
     /// Path to the `dwell` binary
