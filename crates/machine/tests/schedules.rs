@@ -494,6 +494,26 @@ fn a_suspension_applies_only_to_the_owner_that_was_checked() {
 }
 
 #[test]
+fn the_queue_that_a_suspended_schedule_publishes_to_has_a_warning() {
+    for exchange in ["", "e"] {
+        let mut definition = every(1000);
+        definition.message.exchange = exchange.into();
+        let mut node = Node::new(&definition);
+        node.apply(Command::DeclareExchange(DeclareExchange { exchange: "e".into(), ..Default::default() }));
+        let binding =
+            Binding { exchange: "e".into(), destination: "q".into(), routing_key: "q".into(), ..Default::default() };
+        node.apply(Command::Bind(binding));
+        node.declare_as_ann(1, &definition);
+        let problems = |node: &Node, queue| Inspector::new(&node.machine).queue(&node.machine.queue(queue).unwrap());
+        node.suspend(1, REMOVED);
+        assert_eq!(problems(&node, "q"), [Problem::SourceSuspended]);
+        assert_eq!(problems(&node, "other"), []);
+        node.suspend(1, None);
+        assert_eq!(problems(&node, "q"), []);
+    }
+}
+
+#[test]
 fn the_end_of_a_suspension_resumes_a_schedule_unless_a_user_has_paused_it() {
     let endings: [fn(&mut Node); 3] = [
         |node| node.suspend(1, None),

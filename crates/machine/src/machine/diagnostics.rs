@@ -5,7 +5,7 @@
 
 use super::core::Machine;
 use super::views::{ExchangeView, QueueView, ScheduleView};
-use crate::command::{Binding, DestinationKind, Overflow, Suspension, WorkKind};
+use crate::command::{Binding, DestinationKind, Overflow, PublishMessage, Suspension, WorkKind};
 use crate::routing::Headers;
 use crate::state::State;
 
@@ -24,6 +24,9 @@ pub enum Problem {
     /// A schedule is suspended. Contains the reason and the owner's name.
     #[error("the schedule is suspended, because {}", .0.explain(WorkKind::Schedule, .1))]
     ScheduleSuspended(Suspension, String),
+    /// A schedule that publishes to a queue is suspended. It is not named, because its name has its own permissions.
+    #[error("a schedule that publishes to this queue is suspended; `dwell schedule list` shows which one, and why")]
+    SourceSuspended,
     /// A queue's push is suspended. Contains the reason and the owner's name.
     #[error("push is suspended, because {}", .0.explain(WorkKind::Push, .1))]
     PushSuspended(Suspension, String),
@@ -96,7 +99,7 @@ impl Inspector<'_> {
         Inspector { state: &machine.state, budget: INSPECTION_COST_MAX }
     }
 
-    /// Checks a queue's dead-letter configuration and its push, and returns any problems found.
+    /// Checks a queue's dead-letter configuration, its push and its schedules, and returns any problems found.
     pub fn queue(&mut self, queue: &QueueView) -> Vec<Problem> {
         let retained = (queue.counts.retained > 0).then_some(Problem::Retained(queue.counts.retained));
         // Only AMQP queues discard failures without being asked to.
@@ -105,7 +108,26 @@ impl Inspector<'_> {
         let drops_exhausted = settings.attempts_max != 0 && discards;
         let exhausted = drops_exhausted.then_some(Problem::ExhaustedLost);
         let suspended = queue.push_suspension.map(|it| Problem::PushSuspended(it, queue.push_owner.clone()));
-        self.dead_letter_route(queue).into_iter().chain(exhausted).chain(retained).chain(suspended).collect()
+        let source = self.has_suspended_source(&queue.name).then_some(Problem::SourceSuspended);
+        [self.dead_letter_route(queue), exhausted, retained, suspended, source].into_iter().flatten().collect()
+    }
+
+    fn has_suspended_source(&mut self, queue: &str) -> bool {
+        let State { schedules, topology, queues, .. } = self.state;
+        if schedules.forbidden_targeting(Some(queue)).next().is_some() {
+            return true;
+        }
+        let Some(queue_id) = queues.names().get(queue) else { return false };
+        for schedule in schedules.forbidden_targeting(None) {
+            let Some(budget) = self.budget.checked_sub(1) else { break };
+            self.budget = budget;
+            let PublishMessage { exchange, routing_key, content, .. } = &schedule.row().definition.message;
+            let reached = topology.route(exchange, &[routing_key], content.into(), &mut self.budget, |_| None);
+            if reached.is_ok_and(|reached| reached.contains(queue_id)) {
+                return true;
+            }
+        }
+        false
     }
 
     fn dead_letter_route(&mut self, queue: &QueueView) -> Option<Problem> {

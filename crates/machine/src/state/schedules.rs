@@ -16,6 +16,9 @@ use crate::recurrence::TimeZoneDatabase;
 use crate::refusal::Refusal;
 use crate::store::{Store, Table, Timer, TimerKind, key};
 
+/// A set of `(target queue, schedule ID)` pairs. The queue is `None` if the schedule publishes to an exchange.
+type TargetIndex = BTreeSet<(Option<String>, u64)>;
+
 /// All schedules, indexed by ID, name and target. This type also tracks which schedules are pending, meaning that they
 /// are due but have not fired yet.
 ///
@@ -24,15 +27,13 @@ use crate::store::{Store, Table, Timer, TimerKind, key};
 pub(crate) struct Schedules {
     by_id: BTreeMap<u64, Schedule>,
     by_name: BTreeMap<String, u64>,
-    /// A `(target queue, schedule ID)` pair for each schedule. The queue is `None` if the schedule publishes to an
-    /// exchange.
-    targets: BTreeSet<(Option<String>, u64)>,
+    targets: TargetIndex,
     /// A `(message ID hash, schedule ID)` pair for each schedule whose run can be replaced in a delayed exchange.
     replaceable: BTreeSet<(u64, u64)>,
     /// For each user, the schedules that are waiting to fire, as `(waiting since, schedule ID)`.
     pending: BTreeMap<String, BTreeSet<(u64, u64)>>,
-    /// The number of schedules that a suspension has paused.
-    forbidden_count: usize,
+    /// The entries of `targets` for the schedules that a suspension has paused.
+    forbidden: TargetIndex,
 }
 
 impl std::ops::Index<u64> for Schedules {
@@ -65,8 +66,17 @@ impl Schedules {
     /// Returns the schedules that publish directly to `queue`. If `queue` is `None`, returns the schedules that publish
     /// to an exchange.
     pub fn targeting(&self, queue: Option<&str>) -> impl Iterator<Item = &Schedule> {
+        self.find(&self.targets, queue)
+    }
+
+    /// Like [`Self::targeting`], but returns only the schedules that a suspension has paused.
+    pub fn forbidden_targeting(&self, queue: Option<&str>) -> impl Iterator<Item = &Schedule> {
+        self.find(&self.forbidden, queue)
+    }
+
+    fn find<'a>(&'a self, index: &'a TargetIndex, queue: Option<&str>) -> impl Iterator<Item = &'a Schedule> {
         let target = queue.map(str::to_owned);
-        self.targets.range((target.clone(), 0)..=(target, u64::MAX)).map(|(_, id)| &self[*id])
+        index.range((target.clone(), 0)..=(target, u64::MAX)).map(|(_, id)| &self[*id])
     }
 
     /// Returns the schedules that skip overlapping runs, and that publish this message ID hash to an exchange.
@@ -83,13 +93,18 @@ impl Schedules {
     }
 
     pub fn forbidden_count(&self) -> usize {
-        self.forbidden_count
+        self.forbidden.len()
     }
 
     /// Records whether a suspension has paused a schedule. The caller must write the schedule to the store.
     pub fn set_forbidden(&mut self, id: u64, forbidden: bool) {
-        let before = std::mem::replace(&mut self.modify(id).row.forbidden, forbidden);
-        self.forbidden_count = self.forbidden_count + usize::from(forbidden) - usize::from(before);
+        self.modify(id).row.forbidden = forbidden;
+        let entry = target(&self[id]);
+        if forbidden {
+            self.forbidden.insert(entry);
+        } else {
+            self.forbidden.remove(&entry);
+        }
     }
 
     /// Records why a schedule must not fire. The caller must write the schedule to the store.
@@ -138,7 +153,7 @@ impl Schedules {
         self.by_name.insert(schedule.row.name.clone(), id);
         self.targets.insert(target(&schedule));
         self.replaceable.extend(replaceable(&schedule));
-        self.forbidden_count += usize::from(schedule.row.forbidden);
+        self.forbidden.extend(schedule.row.forbidden.then(|| target(&schedule)));
         self.by_id.insert(id, schedule);
         self.index_pending(id);
     }
@@ -150,7 +165,7 @@ impl Schedules {
         let owner = quotas.account(&schedule.row.owner);
         quotas.remove(&owner, Resource::Schedules, 1);
         quotas.remove(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
-        self.forbidden_count -= usize::from(schedule.row.forbidden);
+        self.forbidden.remove(&target(&schedule));
         self.by_name.remove(&schedule.row.name);
         self.targets.remove(&target(&schedule));
         if let Some(entry) = replaceable(&schedule) {
