@@ -107,7 +107,9 @@ impl Verified {
     ) -> Result<Option<Error>> {
         let (objects, group_id) = (&history.objects, history.group_id);
         let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None::<ArchivedBase>);
-        let (mut damaged_gaps, mut in_gap, mut positions) = (Vec::new(), None, BTreeMap::new());
+        let mut damaged_gaps = Vec::new();
+        let mut in_gap = None;
+        let mut positions = BTreeMap::new();
         for index in history.bases.keys().rev() {
             let archived = history.base(*index).await?;
             self.count(archived.encoded_len());

@@ -201,7 +201,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_snapshot_is_refused_after_a_stop_a_start_or_an_interval() {
-        let (data, volume) = (empty_record(), tempdir().unwrap());
+        let data = empty_record();
+        let volume = tempdir().unwrap();
         let guard = start(&data, &volume).await.unwrap();
         let before_stop = snapshot(&volume);
         guard.run(node(0)).await.unwrap();
@@ -223,7 +224,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_replicas_of_a_refused_volume_are_marked_as_having_lost_data() {
-        let (data, volume) = (empty_record(), tempdir().unwrap());
+        let data = empty_record();
+        let volume = tempdir().unwrap();
         let guard = start(&data, &volume).await.unwrap();
         let old = snapshot(&volume);
         guard.run(node(0)).await.unwrap();
@@ -235,7 +237,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_api_outage_stops_no_node_and_only_postpones_the_check() {
-        let (data, volume) = (empty_record(), tempdir().unwrap());
+        let data = empty_record();
+        let volume = tempdir().unwrap();
         drop(start(&data, &volume).await.unwrap());
         let old = snapshot(&volume);
         let guard = start(&data, &volume).await.unwrap();

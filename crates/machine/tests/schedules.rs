@@ -51,7 +51,8 @@ impl Node {
 
     /// Sets the suspension of the schedule, provided that `ann` with this ID owns it.
     fn suspend(&mut self, id: u64, suspension: Option<Suspension>) {
-        let (owner, suspension) = (Owner { name: "ann".into(), id }, suspension.map(i32::from));
+        let owner = Owner { name: "ann".into(), id };
+        let suspension = suspension.map(i32::from);
         let kind = WorkKind::Schedule.into();
         self.apply(Command::SetSuspension(SetSuspension { kind, name: "s".into(), owner, suspension }));
     }

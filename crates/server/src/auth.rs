@@ -126,7 +126,8 @@ impl Access {
         let passwords = Passwords::new(login_throttle.clone(), metrics.verified.clone());
         let audit = AuditLog::start(metrics.audit_records.clone());
         let logins = LoginAudit::new(audit.clone());
-        let (directory, patterns) = (UserDirectory::new(login_lifetime_ms), Patterns::default());
+        let directory = UserDirectory::new(login_lifetime_ms);
+        let patterns = Patterns::default();
         let guard = Arc::new(Guard {
             directory,
             patterns,

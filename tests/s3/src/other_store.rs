@@ -32,7 +32,8 @@ pub struct OtherStore {
 impl OtherStore {
     /// Starts MinIO, an S3 server.
     pub async fn minio() -> anyhow::Result<OtherStore> {
-        let (directory, address) = (TempDir::with_prefix("dwell-minio-")?, free_address()?);
+        let directory = TempDir::with_prefix("dwell-minio-")?;
+        let address = free_address()?;
         // MinIO takes a directory of a new drive for a bucket.
         std::fs::create_dir_all(directory.path().join("data").join(BUCKET))?;
         let mut command = Command::new("minio");
@@ -46,8 +47,10 @@ impl OtherStore {
 
     /// Starts Azurite, Microsoft's emulator of Azure Blob Storage.
     pub async fn azurite() -> anyhow::Result<OtherStore> {
-        let (directory, address) = (TempDir::with_prefix("dwell-azurite-")?, free_address()?);
-        let (endpoint, key) = (format!("http://{address}/{ACCOUNT}"), BASE64_STANDARD.encode(SECRET));
+        let directory = TempDir::with_prefix("dwell-azurite-")?;
+        let address = free_address()?;
+        let endpoint = format!("http://{address}/{ACCOUNT}");
+        let key = BASE64_STANDARD.encode(SECRET);
         let mut command = Command::new("azurite-blob");
         command.args([
             "--disableTelemetry",
@@ -68,7 +71,8 @@ impl OtherStore {
 
     /// Repeats a request until the store has accepted it.
     async fn once_accepted(mut self, request: impl Fn(&Client) -> RequestBuilder) -> anyhow::Result<OtherStore> {
-        let (http, log) = (http_client()?, self.directory.path().join(LOG));
+        let http = http_client()?;
+        let log = self.directory.path().join(LOG);
         let attempts = async {
             while !request(&http).send().await.is_ok_and(|response| response.status().is_success()) {
                 anyhow::ensure!(self.process.try_wait()?.is_none(), "the process exited");

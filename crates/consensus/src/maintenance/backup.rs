@@ -124,7 +124,8 @@ pub async fn export(group: &Group, index: u64, timeout: Duration) -> Result<Expo
     let Ok(ExportStart { applied, meta }) = start.await else {
         return Err(worker.await.ok().and_then(Result::err).unwrap_or(BackupError::Stopped));
     };
-    let (last, time_ms) = (HashedLogId::of_applied(&applied)?, read_time_ms(&meta)?);
+    let last = HashedLogId::of_applied(&applied)?;
+    let time_ms = read_time_ms(&meta)?;
     Ok(Export { last, time_ms, applied, chunks, worker: Some(worker) })
 }
 

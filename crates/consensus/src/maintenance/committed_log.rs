@@ -42,7 +42,8 @@ impl CommittedEntries {
 
     /// Returns the [hash](log_hash) of the log at each entry. `before` is its hash before the first one.
     pub fn hashes(&self, before: u64) -> io::Result<Vec<u64>> {
-        let (mut hash, mut hashes) = (before, Vec::with_capacity(self.entries.len()));
+        let mut hash = before;
+        let mut hashes = Vec::with_capacity(self.entries.len());
         for entry in &self.entries {
             hash = log_hash::extend(hash, &decode_entry(entry.clone())?);
             hashes.push(hash);
@@ -119,7 +120,8 @@ pub async fn has_applied(group: &Group, other: HashedLogId, known: Option<Hashed
 
 /// Returns whether this group's entries lead from `start` to `end`, or `None` if they are unavailable.
 async fn is_linked(group: &Group, start: HashedLogId, end: HashedLogId) -> io::Result<Option<bool>> {
-    let (mut index, mut hash) = (start.log_id.index, start.hash);
+    let mut index = start.log_id.index;
+    let mut hash = start.hash;
     while index < end.log_id.index {
         let Some(read) = read(group, index, end.log_id.index, COMPARE_BYTES_MAX).await? else { return Ok(None) };
         index = read.last.index;

@@ -177,7 +177,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_lag_grows_while_the_archive_advances_too_slowly() {
-        let (mut plan, second) = (plan(true), Duration::from_secs(1));
+        let mut plan = plan(true);
+        let second = Duration::from_secs(1);
         let mut lags = Vec::new();
         for index in [1, 30, 60, 61] {
             tokio::time::advance(second).await;

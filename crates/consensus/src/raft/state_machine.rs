@@ -111,7 +111,8 @@ impl StateMachine {
         store.resources().register_metrics(registry).map_err(io::Error::other)?;
         let SnapshotMeta { last_log_id, last_membership } = applied_meta(store.applied()?)?;
         let record = store.applied()?.unwrap_or_default();
-        let (history, log_hash) = (LeaderHistory::decode(&record)?, HashedLogId::of_applied(&record)?.hash);
+        let history = LeaderHistory::decode(&record)?;
+        let log_hash = HashedLogId::of_applied(&record)?.hash;
         let machine = Machine::open_supporting(&store, store.resources().newest_format()).map_err(io::Error::other)?;
         if let Some(snapshot) = store.current_snapshot() {
             metrics.set_snapshot_bytes(snapshot.length());

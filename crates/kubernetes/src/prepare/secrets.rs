@@ -296,7 +296,8 @@ mod tests {
             let mut written = apply_on_day(276, &mut stored, &["a"], done).unwrap();
             written.extend(apply_on_day(277, &mut stored, &["a"], usize::MAX).unwrap());
             assert_eq!(written, ["tls", "client"]);
-            let (node, client) = (summary(&stored, "tls"), summary(&stored, "client"));
+            let node = summary(&stored, "tls");
+            let client = summary(&stored, "client");
             assert!(node.is_signed_by_authority && client.is_signed_by_authority && node.hosts.len() == 2);
             assert!(node.expiry > SystemTime::now() + DAY * 640 && client.expiry == node.expiry);
             assert_ne!(field(&stored["tls"], KEY).unwrap(), key);

@@ -103,7 +103,8 @@ pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> Ap
     if let Some(suspension) = Suspension::from_stored(row.suspension)
         && command.control() != ScheduleControl::Pause
     {
-        let (schedule, owner) = (row.name.clone(), row.owner.clone());
+        let schedule = row.name.clone();
+        let owner = row.owner.clone();
         return Err(Refusal::ScheduleSuspended { schedule, owner, suspension }.into());
     }
     match command.control() {

@@ -71,7 +71,8 @@ impl Machine {
         let schedules = self.state.schedules.by_id().range(ids).map(|(id, schedule)| {
             let row = schedule.row();
             let message = &row.definition.message;
-            let (exchange, routing_key) = (message.exchange.clone(), message.routing_key.clone());
+            let exchange = message.exchange.clone();
+            let routing_key = message.routing_key.clone();
             OwnedWork {
                 id: *id,
                 name: row.name.clone(),

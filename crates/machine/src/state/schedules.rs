@@ -241,7 +241,8 @@ impl<S: Store> ScheduleHandler<'_, S> {
     /// Transfers a schedule to another user.
     pub fn set_owner(&mut self, id: u64, owner: Owner) {
         let Some(mut schedule) = self.schedules.unlink(self.quotas, id) else { return };
-        (schedule.row.owner, schedule.row.owner_id) = (owner.name, owner.id);
+        schedule.row.owner = owner.name;
+        schedule.row.owner_id = owner.id;
         schedule.row.transferred_at_ms = self.clock.now_ms();
         schedule.write(self.store);
         self.schedules.link(self.quotas, schedule);

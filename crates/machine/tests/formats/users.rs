@@ -123,7 +123,8 @@ fn suspensions_match_the_recorded_files() {
     let settings = QueueSettings { push: Some(Box::new(push)), ..QueueSettings::default() };
     let update = UpdateQueue { queue: "orders".into(), settings, fields: vec!["push".into()] };
     let suspend = |kind: WorkKind, name: &str, id| {
-        let (owner, suspension) = (Owner { name: "ann".into(), id }, Some(Suspension::PermissionLost.into()));
+        let owner = Owner { name: "ann".into(), id };
+        let suspension = Some(Suspension::PermissionLost.into());
         Command::SetSuspension(SetSuspension { kind: kind.into(), name: name.into(), owner, suspension })
     };
     let commands = vec![

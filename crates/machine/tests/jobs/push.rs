@@ -111,7 +111,8 @@ fn only_setting_the_url_ends_a_suspension() {
     ] {
         let mut node = Node::plain();
         node.apply(declare(1, pushing("u", Some("A"), false)).scoped_to_user("ann").with_owner_id(1));
-        let (owner, suspension) = (Owner { name: "ann".into(), id: 1 }, Some(Suspension::OwnerRemoved.into()));
+        let owner = Owner { name: "ann".into(), id: 1 };
+        let suspension = Some(Suspension::OwnerRemoved.into());
         let suspend = SetSuspension { kind: WorkKind::Push.into(), name: QUEUE.into(), owner, suspension };
         node.apply(Command::SetSuspension(suspend.clone()));
         node.apply(command.clone().scoped_to_user("ann").with_owner_id(2));

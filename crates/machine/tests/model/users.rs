@@ -21,7 +21,9 @@ impl Reference {
         if !is_known {
             self.last_user = (self.last_user + 1).max(self.now_ms);
         }
-        let (created_at_ms, name, id) = (self.now_ms, user.clone(), self.last_user);
+        let created_at_ms = self.now_ms;
+        let name = user.clone();
+        let id = self.last_user;
         let known = self.users.entry(user).or_insert(UserRecord { name, id, created_at_ms, ..UserRecord::default() });
         known.administrator = put.administrator.unwrap_or(known.administrator);
         known.administrator |= put.when() == PutUserWhen::First;

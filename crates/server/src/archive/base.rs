@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_base_is_renewed_if_the_log_after_it_is_long_or_old() {
-        let (at, day) = (|index| Position { term: 1, node_id: 1, index, hash: 0 }, Duration::from_secs(86_400));
+        let at = |index| Position { term: 1, node_id: 1, index, hash: 0 };
+        let day = Duration::from_secs(86_400);
         let is_due = |head: &Head, age_max| is_due(head, 50 + 86_400_000, age_max);
         let head = Head {
             position: at(9),

@@ -56,7 +56,8 @@ struct Established {
 impl Ownership {
     /// Sets [`Context::compared`] and then [`Context::owned`] after each claim, until the node stops.
     pub async fn run(self) {
-        let (mut claimed, mut established) = (self.context.claimed.subscribe(), None);
+        let mut claimed = self.context.claimed.subscribe();
+        let mut established = None;
         loop {
             let archive = claimed.borrow_and_update().clone();
             let establishing = async {
@@ -74,7 +75,8 @@ impl Ownership {
     }
 
     async fn establish(&self, archive: &Arc<Archive>, established: &mut Option<Established>) {
-        let (context, system) = (&self.context, self.cluster_view.system());
+        let context = &self.context;
+        let system = self.cluster_view.system();
         let known = established.as_ref().filter(|known| known.archive_id == archive.id()).map(|known| known.index);
         while known.is_none() && !self.is_done(self.compare_all(archive).await.map(|()| true)).await {}
         context.promote(&context.compared, archive);
@@ -103,7 +105,8 @@ impl Ownership {
 
     /// Compares the archived namespaces that are placed on this node.
     async fn compare_all(&self, archive: &Archive) -> Result<(), ArchiveError> {
-        let (groups, catalog) = (archive.groups().await?, self.cluster_view.catalog());
+        let groups = archive.groups().await?;
+        let catalog = self.cluster_view.catalog();
         let is_placed =
             |group_id| catalog.by_group_id(group_id).is_some_and(|it| it.nodes.contains(&self.context.node_id));
         let placed = groups.into_iter().filter(|group_id| *group_id != DEFAULT_GROUP && is_placed(*group_id));

@@ -271,7 +271,8 @@ impl Uploader {
                 // Whatever was confirmed before an entry was proposed precedes it in the log.
                 context.progress.record(group_id, head.position.index, time_ms);
                 group.purges().keep_from(head.position.index + 1).await;
-                (self.head, self.verified) = (Some(head), Some(head.position));
+                self.head = Some(head);
+                self.verified = Some(head.position);
             }
             if let Some(head) = self.head {
                 return Ok(Some(head.position.index));

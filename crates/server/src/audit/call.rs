@@ -293,7 +293,9 @@ mod tests {
     use super::*;
 
     fn call<O: Operation + Name>(log: &Arc<AuditLog>, class: Class, request: O) -> CallAudit {
-        let (user, from, namespace) = ("eve".into(), "10.0.0.7:1".into(), "shop".into());
+        let user = "eve".into();
+        let from = "10.0.0.7:1".into();
+        let namespace = "shop".into();
         let origin = Origin { user, from, is_in_session: false, namespace, method: O::PATH, class };
         let audit = CallAudit::new(log.clone(), origin);
         audit.begin(&request, false);

@@ -135,7 +135,8 @@ impl OwnerEnforcer {
     }
 
     async fn propose(&self, work: OwnedWork, suspension: Option<Suspension>) -> Result<(), RequestError> {
-        let (namespace, kind) = (self.namespace.name(), work.kind());
+        let namespace = self.namespace.name();
+        let kind = work.kind();
         let OwnedWork { name, owner, .. } = work;
         match suspension {
             Some(suspension) => {

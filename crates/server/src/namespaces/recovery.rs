@@ -107,7 +107,8 @@ async fn complete_once(group: Group, storage: &ReplicaStorage, metrics: &Recover
 
 /// Stops reporting each accepted data loss once it is settled. Otherwise, any later election would pause the namespace.
 async fn retire_losses(group: &Group, storage: &ReplicaStorage) {
-    let (group_id, loss) = (group.group_id, group.recovery().gate().accepted_loss());
+    let group_id = group.group_id;
+    let loss = group.recovery().gate().accepted_loss();
     loop {
         let term = loss.known().await;
         while !is_loss_settled(group).await {

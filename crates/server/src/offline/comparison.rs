@@ -185,7 +185,8 @@ async fn is_same_history(
     archived: &GroupPlan,
     log: SurvivingLog,
 ) -> Result<Option<bool>, ComparisonError> {
-    let (group_id, index) = (archived.base.group_id, archived.last_index.min(log.committed_index));
+    let group_id = archived.base.group_id;
+    let index = archived.last_index.min(log.committed_index);
     let hash = match plan.hash_at(group_id, index).await {
         // A restore does not read the log before its base, so damage there must not hide that the archive is newer.
         Err(dwell_backup::Error::Corrupt { .. }) if index < archived.base.position.index => None,

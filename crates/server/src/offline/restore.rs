@@ -406,7 +406,8 @@ mod tests {
         assert!(matches!(run(&plan, &[], false).await, Err(RestoreError::Namespace { .. })));
 
         let archive = repository.claim(Claim { cluster_id: 7, token: 1 }).await.unwrap();
-        let (group_id, position) = (DEFAULT_GROUP + 1, Position { term: 1, node_id: 1, index: 1, hash: 0 });
+        let group_id = DEFAULT_GROUP + 1;
+        let position = Position { term: 1, node_id: 1, index: 1, hash: 0 };
         let base = Base { group_id, namespace: "shop".into(), position, time_ms: CREATED_MS, chunks: Vec::new() };
         assert!(archive.commit_creation(base).await.unwrap());
         assert!(run(&plan, &[], false).await.unwrap().paused.contains_key("shop"));

@@ -173,7 +173,8 @@ async fn new_files_are_used_for_new_connections_and_bad_ones_are_not() {
 
 #[tokio::test]
 async fn a_client_uses_a_renewed_certificate_for_its_next_connection() {
-    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let address = echo(&Tls::open(authority.sign("127.0.0.1", &directory.path().join("server"))).unwrap()).await;
     let mut expired = CertificateParams::new(["client".to_owned()]).unwrap();
     expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
@@ -275,7 +276,8 @@ async fn stalled_handshakes_do_not_block_others() {
 
 #[tokio::test(start_paused = true)]
 async fn certificate_expiry_is_detected_without_a_reload() {
-    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let tls = Tls::open(authority.sign("127.0.0.1", directory.path())).unwrap();
     for (last_year, has_ended) in [(2000, true), (3000, false)] {
         let mut parameters = CertificateParams::default();

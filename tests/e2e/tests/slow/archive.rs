@@ -146,7 +146,8 @@ async fn a_leader_archives_the_entries_that_only_replicas_without_the_store_have
     // Node 1 has no archive at first, so it purges its log.
     let url_of = |id| Vec::from_iter((id != 1).then(|| ("DWELL_ARCHIVE_URL".into(), url.clone().into())));
     let cluster = TestCluster::start_each(3, &settings(&url)[..2], url_of).await.unwrap();
-    let (client, node) = (cluster.client(), &cluster.nodes()[0]);
+    let client = cluster.client();
+    let node = &cluster.nodes()[0];
     until("node 2 is the leader", async || client.transfer_leader(Some(2)).await.is_ok()).await;
     assert_eq!(ranges(&store.path()).await, 1);
 
@@ -163,7 +164,8 @@ async fn a_leader_archives_the_entries_that_only_replicas_without_the_store_have
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolled_back_cluster_stays_out_of_its_archive_until_it_gets_another() {
-    let (archive, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let archive = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let mut settings = settings(archive.path());
     // At this interval, `default` usually does not follow the progress of `shop` before the rollback.
     settings[1] = ("DWELL_ARCHIVE_INTERVAL_MS", "1000");

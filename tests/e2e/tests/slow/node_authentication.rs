@@ -146,7 +146,8 @@ async fn a_consumer_outlives_a_certificate_that_was_renewed_in_time() {
     node.add_user("app", None, false, Permission { read: ".*".into(), ..Permission::default() }, None).await.unwrap();
     let consumers = [("app", vec![]), ("node", vec!["127.0.0.1".to_owned()])].map(async |(name, hosts)| {
         node.declare_queue(name, QueueSettings::default()).await.unwrap();
-        let (authority, directory) = (&fixture.authority, fixture.directory.path().join(name));
+        let authority = &fixture.authority;
+        let directory = fixture.directory.path().join(name);
         let sign = |expiry| authority.sign_until(name, &hosts, &[authority], expiry, &directory).unwrap();
         let expiry = SystemTime::now() + Duration::from_secs(10);
         let client = fixture.client(patient().tls(sign(expiry)).unwrap());
@@ -267,7 +268,8 @@ async fn a_node_warns_before_its_certificate_expires() {
     let log = fixture.cluster.node(1).unwrap().log_path();
     let has_warned = async || std::fs::read_to_string(&log).unwrap().contains("days_left");
     assert!(!has_warned().await);
-    let (authority, expiry) = (&fixture.authority, SystemTime::now() + Duration::from_secs(27 * 24 * 60 * 60));
+    let authority = &fixture.authority;
+    let expiry = SystemTime::now() + Duration::from_secs(27 * 24 * 60 * 60);
     authority.sign_until("dwell-node", &["127.0.0.1".into()], &[authority], expiry, fixture.directory.path()).unwrap();
     until("the node warns", has_warned).await;
 }

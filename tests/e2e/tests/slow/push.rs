@@ -393,7 +393,8 @@ async fn the_work_of_a_removed_user_stays_suspended_in_every_namespace_until_it_
         let run = async |line: &str| {
             shell.run_ok(&format!("{line} --namespace {namespace} --user admin --password-file {file}")).await
         };
-        let (admin, mut endpoint) = (root.with_namespace(namespace), Endpoint::start().await);
+        let admin = root.with_namespace(namespace);
+        let mut endpoint = Endpoint::start().await;
         let leaver = new_user(&cluster, &admin, namespace).await;
         until("the user is known", async || leaver.declare_queue("ticks", QueueSettings::default()).await.is_ok())
             .await;

@@ -70,7 +70,8 @@ fn has_lost_data(node: &LocalNode) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_salvage_recommends_a_newer_archive_and_starts_paused() {
-    let (archive, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let archive = TempDir::new().unwrap();
+    let elsewhere = TempDir::new().unwrap();
     let url = archive.path().to_str().unwrap();
     let cluster =
         TestCluster::start(&[("DWELL_ARCHIVE_URL", url), ("DWELL_ARCHIVE_INTERVAL_MS", "200")]).await.unwrap();
@@ -112,11 +113,14 @@ async fn a_salvage_recommends_a_newer_archive_and_starts_paused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_salvage_reports_a_fork_whichever_history_is_longer_and_names_its_users() {
-    let (archive, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let archive = TempDir::new().unwrap();
+    let elsewhere = TempDir::new().unwrap();
     let settings = [("DWELL_ARCHIVE_URL", archive.path().to_str().unwrap()), ("DWELL_ARCHIVE_INTERVAL_MS", "200")];
     let cluster = TestCluster::start_nodes(1, &settings).await.unwrap();
-    let (node, client) = (cluster.node(1).unwrap(), cluster.client());
-    let (data, older) = (node.data_directory(), node.data_directory().with_extension("older"));
+    let node = cluster.node(1).unwrap();
+    let client = cluster.client();
+    let data = node.data_directory();
+    let older = node.data_directory().with_extension("older");
     client.add_user("leaver", None, true, Permission::default(), None).await.unwrap();
     client.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
     let shop = client.with_namespace("shop");
@@ -155,8 +159,10 @@ async fn a_survivor_that_missed_a_step_back_in_time_is_older_than_the_archive() 
     let archive = TempDir::new().unwrap();
     let settings = [("DWELL_ARCHIVE_URL", archive.path().to_str().unwrap()), ("DWELL_ARCHIVE_INTERVAL_MS", "200")];
     let cluster = TestCluster::start_nodes(1, &settings).await.unwrap();
-    let (node, client) = (cluster.node(1).unwrap(), cluster.client());
-    let (data, older) = (node.data_directory(), node.data_directory().with_extension("older"));
+    let node = cluster.node(1).unwrap();
+    let client = cluster.client();
+    let data = node.data_directory();
+    let older = node.data_directory().with_extension("older");
     let shell = Shell { servers: cluster.client_addresses() };
     let ahead = humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(2 * 86_400));
     shell.query(&format!("cluster time set --to {ahead} --yes")).await;
@@ -182,8 +188,10 @@ async fn a_survivor_that_missed_a_step_back_in_time_is_older_than_the_archive() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_accepted_rollback_starts_paused_once() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let (node, client) = (cluster.node(1).unwrap(), cluster.client());
-    let (data, older) = (node.data_directory(), node.data_directory().with_extension("older"));
+    let node = cluster.node(1).unwrap();
+    let client = cluster.client();
+    let data = node.data_directory();
+    let older = node.data_directory().with_extension("older");
     let job = publish(&client).await;
     let kept_ms = publish_time_ms(&client).await;
     node.stop().await.unwrap();

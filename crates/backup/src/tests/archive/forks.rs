@@ -60,7 +60,8 @@ async fn a_base_of_another_history_is_neither_committed_nor_verified_nor_continu
         repository.verify(None, any_chunk).await.unwrap();
 
         // The base can be committed before the segment that contradicts it.
-        let (segment, aside) = (names::segment(1, 4).into(), "aside".into());
+        let segment = names::segment(1, 4).into();
+        let aside = "aside".into();
         store.rename(&segment, &aside).await.unwrap();
         commit().await.unwrap();
         store.rename(&aside, &segment).await.unwrap();

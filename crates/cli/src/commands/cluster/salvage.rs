@@ -92,8 +92,10 @@ fn time(time_ms: u64) -> String {
 
 /// Describes what a salvage keeps and drops, as JSON and as table rows.
 fn describe_survivor(config: &Config, survivor: &Survivor) -> (Value, Rows) {
-    let (system, directory) = (&survivor.system, config.data_dir.display().to_string());
-    let (last_index, last_term) = (system.last_index(), system.last_term());
+    let system = &survivor.system;
+    let directory = config.data_dir.display().to_string();
+    let last_index = system.last_index();
+    let last_term = system.last_term();
     let members: Vec<u64> = system.members.keys().copied().collect();
     let recovery_point = time(survivor.recovery_point_ms());
     let lost = lost_nodes(config, survivor);
@@ -107,9 +109,13 @@ fn describe_survivor(config: &Config, survivor: &Survivor) -> (Value, Rows) {
         ("recovery point", recovery_point.clone()),
         ("may be lost", format!("writes confirmed{by} after the recovery point")),
     ];
-    let (mut kept, mut dropped) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut dropped = Vec::new();
     for SurvivingNamespace { record, log } in &survivor.kept {
-        let (name, index, term, point) = (&record.name, log.last_index, log.last_term, time(log.recovery_point_ms));
+        let name = &record.name;
+        let index = log.last_index;
+        let term = log.last_term;
+        let point = time(log.recovery_point_ms);
         kept.push(json!({ "name": name, "last_log_index": index, "last_log_term": term, "recovery_point": point }));
         rows.push((
             "namespace kept",
@@ -117,7 +123,8 @@ fn describe_survivor(config: &Config, survivor: &Survivor) -> (Value, Rows) {
         ));
     }
     for record in &survivor.dropped {
-        let (name, nodes) = (&record.name, [&record.nodes[..], &record.leaving].concat());
+        let name = &record.name;
+        let nodes = [&record.nodes[..], &record.leaving].concat();
         dropped.push(json!({ "name": name, "node_ids": nodes }));
         rows.push(("namespace dropped", format!("{name}: no complete replica on this node (was on nodes {nodes:?})")));
     }
@@ -149,7 +156,8 @@ fn describe_comparison(comparison: &Comparison) -> (Value, Rows) {
         }
         Comparison::Namespaces(namespaces) => namespaces,
     };
-    let (mut values, mut rows) = (Vec::new(), Rows::new());
+    let mut values = Vec::new();
+    let mut rows = Rows::new();
     for (name, result) in namespaces {
         let (mut value, text) = match result {
             Ok(compared) => describe_namespace(compared),

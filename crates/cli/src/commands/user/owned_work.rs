@@ -34,7 +34,8 @@ impl OwnedWork {
             let listed = tokio::time::timeout(TIMEOUT, list_in(client.with_namespace(&namespace), owner)).await;
             (namespace, listed)
         });
-        let (mut listings, mut work) = (listings.buffered(CONCURRENCY), OwnedWork::default());
+        let mut listings = listings.buffered(CONCURRENCY);
+        let mut work = OwnedWork::default();
         while let Some((namespace, listed)) = listings.next().await {
             match listed {
                 Ok(Ok(items)) => {

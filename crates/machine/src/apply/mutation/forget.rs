@@ -33,7 +33,8 @@ pub fn history(step: &mut Step<'_, impl Store>, command: &ForgetHistory) -> Appl
         is_link || !is_selected
     };
     let history = &mut step.queues.modify(queue_id).history;
-    let (first_page, next_page) = (history.row().first_page, history.row().next_page);
+    let first_page = history.row().first_page;
+    let next_page = history.row().next_page;
     let mut before = command.before.unwrap_or(u64::MAX).min(next_page);
     let mut bytes_read = 0;
     for _ in 0..SEGMENTS_MAX {

@@ -39,7 +39,9 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSett
     let sets_url = change.take_ownership || before.is_none_or(|before| before.url != settings.url);
     let is_owned = sets_url && !change.sender.name.is_empty();
     if sets_url {
-        (record.owner, record.owner_id, record.suspension) = (change.sender.name, change.sender.id, None);
+        record.owner = change.sender.name;
+        record.owner_id = change.sender.id;
+        record.suspension = None;
     }
     // A repeated request must not displace the previous secret.
     if let Some(secret) = change.secret.filter(|secret| record.secrets.first() != Some(secret)) {

@@ -110,7 +110,8 @@ impl BackupsHandler {
 
     async fn send(&self, index_min: u64, parts: &Parts) -> Result<Sent, BackupError> {
         let mut export = export(self.executor.group(), index_min, INDEX_TIMEOUT).await?;
-        let (index, mut bytes) = (export.last.log_id.index, 0);
+        let index = export.last.log_id.index;
+        let mut bytes = 0;
         tracing::info!(namespace = self.namespace.name(), index, "sending a backup");
         send_part(parts, Part::Begin(self.begin(&export))).await?;
         while let Some(chunk) = export.next().await? {
@@ -124,7 +125,8 @@ impl BackupsHandler {
     }
 
     fn begin(&self, export: &Export) -> v1::BackupBegin {
-        let (group, last) = (self.executor.group(), export.last.log_id);
+        let group = self.executor.group();
+        let last = export.last.log_id;
         v1::BackupBegin {
             cluster_id: group.identity.id().map(|id| ClusterId(id).to_string()).unwrap_or_default(),
             node_id: group.node_id,

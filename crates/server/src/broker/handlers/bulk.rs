@@ -321,7 +321,8 @@ impl Run {
 
     /// Deletes the history of `jobs` in each permitted queue. Even an empty queue counts as denied, because of its history.
     async fn forget_in_all_queues(&mut self, jobs: ForgetHistory) -> Result<(), Stop> {
-        let (mut after, mut denied) = (None::<String>, 0);
+        let mut after = None::<String>;
+        let mut denied = 0;
         loop {
             let permit = self.mutator.executor.read_permit(Consistency::Stale).await.map_err(RequestError::from)?;
             let page = permit.read(move |machine, _| machine.queues("", after.as_deref(), FORGOTTEN_QUEUES_MAX));
@@ -415,7 +416,8 @@ impl Run {
             sequences: sequences.clone(),
             ..Default::default()
         });
-        let (executor, caller) = (self.mutator.executor.clone(), self.call.caller.clone());
+        let executor = self.mutator.executor.clone();
+        let caller = self.call.caller.clone();
         let filter = Filter { sequences, ..self.filter.clone() };
         forget::around(&executor, &caller, jobs, self.run_batches(queue, filter, |_| {})).await?;
         if self.refusal.is_some() {

@@ -44,7 +44,9 @@ async fn origins(executor: &Executor, jobs: &ForgetHistory) -> Result<Stages, Re
     let mut after = (!jobs.message_id.is_empty()).then_some(0);
     let mut consistency = Consistency::Linearizable;
     loop {
-        let (queue, id, sequence) = (jobs.queue.clone(), jobs.message_id.clone(), sequences.next());
+        let queue = jobs.queue.clone();
+        let id = jobs.message_id.clone();
+        let sequence = sequences.next();
         if sequence.is_none() && after.is_none() {
             return Ok(stages);
         }

@@ -52,7 +52,8 @@ impl Tenant {
 
     /// Continues this snapshot after a rollback. What `abandoned` has confirmed since then counts as never sent.
     pub fn replace(&self, abandoned: &Tenant) {
-        let (mut records, abandoned) = (self.records.lock(), abandoned.records.lock());
+        let mut records = self.records.lock();
+        let abandoned = abandoned.records.lock();
         records.resize(abandoned.len(), Record::default());
         for (record, abandoned) in records.iter_mut().zip(abandoned.iter()) {
             record.adopt_unconfirmed(abandoned);

@@ -18,7 +18,8 @@ const PHASE_MAX: Duration = Duration::from_secs(3);
 /// Rolls the cluster back. Its archive must keep the abandoned history, and a second archive must get the new one.
 pub async fn run(plan: Plan<'_>) -> anyhow::Result<()> {
     let mut site = Site::start(plan, None, &[]).await?;
-    let (machines, snapshot) = (site.path("cluster"), site.path("snapshot"));
+    let machines = site.path("cluster");
+    let snapshot = site.path("snapshot");
     site.kill_all().await?;
     copy_directory(&machines, &snapshot);
     let client = site.client()?;

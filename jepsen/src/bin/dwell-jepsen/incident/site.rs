@@ -114,7 +114,8 @@ impl<'a> Site<'a> {
 
     /// Waits until every namespace can be restored to the present. Returns the number of gaps.
     pub async fn wait_archived(&self, archive: &str) -> anyhow::Result<usize> {
-        let (now, mut gaps) = (SystemTime::now(), 0);
+        let now = SystemTime::now();
+        let mut gaps = 0;
         until("the archive reaches the present", async || {
             let output = self.dwell(Command::new(self.binary()).args(["backup", "list", &url(archive)]))?;
             let Ok(listed) = serde_json::from_slice::<Value>(&output.stdout) else { return Ok(false) };
