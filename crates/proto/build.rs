@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dwell/v1/policies.proto",
         "dwell/v1/inventory.proto",
         "dwell/v1/schedules.proto",
+        "dwell/v1/outboxes.proto",
         "dwell/v1/time_zones.proto",
         "dwell/v1/cluster.proto",
         "dwell/v1/namespaces.proto",

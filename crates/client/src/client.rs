@@ -7,6 +7,7 @@ pub(crate) mod incomplete_reads;
 pub(crate) mod inventory;
 pub(crate) mod exclusive_owner;
 pub(crate) mod namespaces;
+pub(crate) mod outboxes;
 pub(crate) mod policies;
 pub(crate) mod producers;
 pub(crate) mod queue_health;

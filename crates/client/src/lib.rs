@@ -124,6 +124,7 @@ pub use dwell_proto::v1::{
 pub use dwell_proto::v1::{ErrorReason, Failure, FieldViolation};
 pub use dwell_proto::v1::{FinishedJob, ListFinishedJobsResponse as FinishedJobs};
 pub use dwell_proto::v1::{ListPoliciesResponse as PolicyList, Policy, PolicySettings, PolicyTarget};
+pub use dwell_proto::v1::{Outbox, ReportOutboxRequest as OutboxReport};
 pub use dwell_transport::TlsFiles;
 /// A re-export of the `opentelemetry` crate. Spans created with an incompatible version of that crate are not
 /// propagated.

@@ -18,6 +18,7 @@ mod mutation;
 pub(crate) mod storage_limits;
 mod schedule;
 mod suspension;
+mod outbox;
 pub(crate) mod admin;
 pub(crate) mod tick;
 mod pause;
@@ -84,6 +85,9 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::Publish(command) => publish::publish(step, command),
         Command::Transact(command) => publish::transact(step, command),
         Command::DeleteProducer(command) => publish::idempotence::delete_producer(step, &command.producer_id),
+        Command::ReportOutbox(report) => outbox::report(step, report),
+        Command::MarkOutboxAbsent(id) => Ok(outbox::mark_absent(step, &id)),
+        Command::DeleteOutbox(id) => outbox::delete(step, id),
         Command::Attach(command) => session::attach(step, &command),
         Command::Detach(command) => session::detach(step, &command),
         Command::DetachAll(_) => Ok(session::detach_all(step)),

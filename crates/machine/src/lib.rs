@@ -77,7 +77,7 @@ pub use name_pattern::{NamePattern, PatternError};
 pub use record::{
     AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition, FiringOutcome,
     FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, MovedSchedule,
-    MutationOutcome, NamespaceRecord, QueueKind, Totals, UserRecord,
+    MutationOutcome, NamespaceRecord, OutboxRecord, QueueKind, Totals, UserRecord,
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::periods::{CalendarUnit, Periods, PeriodsError};

@@ -59,6 +59,12 @@ pub const LEASES_MAX: usize = 1_000_000;
 pub const PRODUCER_WINDOW: u64 = 256;
 /// Maximum number of durable producers per namespace. Each uses up to 1 KiB of memory.
 pub const DURABLE_PRODUCERS_MAX: usize = 1000;
+/// Maximum number of outboxes per namespace. The last report of each is held in memory.
+pub const OUTBOXES_MAX: usize = 100;
+/// Maximum length of the problem in an outbox's report, in bytes.
+pub const OUTBOX_PROBLEM_BYTES_MAX: usize = 1024;
+/// Time without a report after which an outbox's relay counts as absent. It allows for a standby to take over.
+pub const OUTBOX_SILENCE_MS_MAX: u64 = 30_000;
 /// Maximum size of a durable producer's position, in bytes.
 pub const POSITION_BYTES_MAX: usize = 256;
 /// Maximum number of due timers to process in one timer tick. Any remaining timers wait for the next tick, so that

@@ -161,6 +161,10 @@ pub enum Refusal {
     ProducerNotFound { producer_id: String },
     #[error("the namespace has reached its limit of {limit} durable producers; delete those that are no longer in use")]
     TooManyProducers { limit: usize },
+    #[error("outbox `{outbox}` does not exist")]
+    OutboxNotFound { outbox: String },
+    #[error("the namespace has reached its limit of {limit} outboxes; delete those that are no longer in use")]
+    TooManyOutboxes { limit: usize },
     #[error("queue `{queue}` already has a consumer; exclusive consumers require sole access to the queue")]
     QueueInExclusiveUse { queue: String },
     #[error("queue `{queue}` is exclusively owned by another client")]

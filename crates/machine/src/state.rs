@@ -25,6 +25,7 @@ pub(crate) mod messages;
 pub(crate) mod last_failures;
 mod consumers;
 mod producers;
+mod outboxes;
 mod topology;
 mod policies;
 mod active_tzdb;
@@ -62,6 +63,7 @@ pub(crate) use leases::{Leases, NO_CONSUMER};
 pub(crate) use messages::{Located, MessageState};
 pub(crate) use meta::{Counter, Meta, read_meta};
 pub(crate) use ordering_groups::{OrderingGroups, deliverable_ranks};
+pub(crate) use outboxes::Outboxes;
 pub(crate) use policies::Policies;
 pub(crate) use producers::{Producers, Sequenced};
 pub(crate) use queue::dedupe::DedupeIndex;
@@ -92,6 +94,7 @@ pub(crate) struct State {
     pub queues: Queues,
     pub consumers: Consumers,
     pub producers: Producers,
+    pub outboxes: Outboxes,
     pub topology: Topology,
     pub policies: Policies,
     pub tzdb: ActiveTzdb,
@@ -146,6 +149,7 @@ impl State {
             ids: IdIndex::default(),
             recall_patterns: RecallPatterns::default(),
             producers: Producers::load(store, &mut quotas)?,
+            outboxes: Outboxes::load(store, &mut quotas)?,
             quotas,
             leases,
             queues,

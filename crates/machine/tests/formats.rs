@@ -14,6 +14,7 @@ mod consumers;
 mod dead_letters;
 mod jobs;
 mod namespaces;
+mod outboxes;
 mod producers;
 mod queues;
 mod routing;

@@ -10,6 +10,7 @@ mod jobs;
 mod limits;
 mod malformed_input;
 mod model;
+mod outboxes;
 mod pinned;
 mod policies;
 mod promises;

@@ -21,6 +21,7 @@ pub mod page;
 pub mod producer_order;
 pub mod quotas;
 pub mod redeclaration;
+pub mod relay_monitor;
 pub mod replicas;
 pub mod resources;
 pub mod route_removal;

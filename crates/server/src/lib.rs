@@ -5,6 +5,7 @@
 //! | module | role |
 //! |---|---|
 //! | `config` | defining, loading and validating settings |
+//! | `shell` | quoting for the commands that messages suggest |
 //! | `status` | gRPC statuses that several layers return |
 //! | `lifecycle` | graceful shutdown and pause detection |
 //! | `admission` | per-user limits, connection limits, the memory budget, watermarks and publish throttling |
@@ -27,6 +28,7 @@
 //! | [`precheck`] | request validation for dry runs |
 
 mod config;
+mod shell;
 mod status;
 mod lifecycle;
 mod admission;
@@ -69,5 +71,6 @@ pub use node::preflight::preflight;
 pub use node::run::run;
 pub use node::test_server::TestServer;
 pub use pusher::{PushError, PushTask, Pusher};
+pub use shell::shell_word;
 pub use single_sign_on::mapping::GroupMapping;
 pub use single_sign_on::provider::{ExternalAccount, IdentityProvider, SignOnError};

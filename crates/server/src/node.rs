@@ -46,6 +46,7 @@ use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::namespace_deleter::NamespaceDeleter;
 use crate::broker::owner_enforcer::OwnerEnforcer;
 use crate::broker::producer_order::ProducerOrder;
+use crate::broker::relay_monitor::RelayMonitor;
 use crate::broker::replicas::Replicas;
 use crate::broker::resources::Resources;
 use crate::broker::storage_limits;
@@ -198,6 +199,7 @@ impl Node {
             eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &storage.resources, &registry)?,
             queue_monitor: QueueMonitor::default(),
             producer_order: ProducerOrder::default(),
+            relay_monitor: RelayMonitor::default(),
             pusher: environment.extensions.pusher.clone().unwrap_or_else(|| Arc::new(NoPusher)),
             backups: BackupLimiter::new(&registry)?,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
@@ -216,6 +218,7 @@ impl Node {
         }
         resources.group.spawn(OwnerEnforcer::new(&resources).run());
         resources.group.spawn(storage_limits::replicate(resources.clone()));
+        resources.group.spawn(resources.relay_monitor.clone().run(resources.group.clone()));
         resources.group.spawn(NamespaceDeleter::new(&resources).finish_pending());
         let (monitor, sampled) = (resources.queue_monitor.clone(), replicas.clone());
         resources.group.spawn(monitor.run(move || sampled.groups(), resources.replica_health.clone()));

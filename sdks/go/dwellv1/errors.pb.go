@@ -67,6 +67,8 @@ const (
 	ErrorReason_ERROR_REASON_SERVICE_NOT_FOUND ErrorReason = 5009
 	// The user has no durable producer with this ID.
 	ErrorReason_ERROR_REASON_PRODUCER_NOT_FOUND ErrorReason = 5010
+	// The user has no outbox with this name.
+	ErrorReason_ERROR_REASON_OUTBOX_NOT_FOUND ErrorReason = 5011
 	// The queue was declared with the same version and other settings. Declare it with a higher version to update it.
 	// Metadata: `queue`, `field`, `current`, `requested`, and the queue's `version`.
 	ErrorReason_ERROR_REASON_QUEUE_CONFLICT ErrorReason = 6001
@@ -193,6 +195,7 @@ var (
 		5008:  "ERROR_REASON_NODE_NOT_FOUND",
 		5009:  "ERROR_REASON_SERVICE_NOT_FOUND",
 		5010:  "ERROR_REASON_PRODUCER_NOT_FOUND",
+		5011:  "ERROR_REASON_OUTBOX_NOT_FOUND",
 		6001:  "ERROR_REASON_QUEUE_CONFLICT",
 		6002:  "ERROR_REASON_EXCHANGE_CONFLICT",
 		6003:  "ERROR_REASON_SCHEDULE_CONFLICT",
@@ -260,6 +263,7 @@ var (
 		"ERROR_REASON_NODE_NOT_FOUND":            5008,
 		"ERROR_REASON_SERVICE_NOT_FOUND":         5009,
 		"ERROR_REASON_PRODUCER_NOT_FOUND":        5010,
+		"ERROR_REASON_OUTBOX_NOT_FOUND":          5011,
 		"ERROR_REASON_QUEUE_CONFLICT":            6001,
 		"ERROR_REASON_EXCHANGE_CONFLICT":         6002,
 		"ERROR_REASON_SCHEDULE_CONFLICT":         6003,
@@ -491,7 +495,7 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\xf0\x11\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\x94\x12\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x16ERROR_REASON_CANCELLED\x10\xe9\a\x12\x1f\n" +
@@ -509,7 +513,8 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x1eERROR_REASON_MESSAGE_NOT_FOUND\x10\x8f'\x12 \n" +
 	"\x1bERROR_REASON_NODE_NOT_FOUND\x10\x90'\x12#\n" +
 	"\x1eERROR_REASON_SERVICE_NOT_FOUND\x10\x91'\x12$\n" +
-	"\x1fERROR_REASON_PRODUCER_NOT_FOUND\x10\x92'\x12 \n" +
+	"\x1fERROR_REASON_PRODUCER_NOT_FOUND\x10\x92'\x12\"\n" +
+	"\x1dERROR_REASON_OUTBOX_NOT_FOUND\x10\x93'\x12 \n" +
 	"\x1bERROR_REASON_QUEUE_CONFLICT\x10\xf1.\x12#\n" +
 	"\x1eERROR_REASON_EXCHANGE_CONFLICT\x10\xf2.\x12#\n" +
 	"\x1eERROR_REASON_SCHEDULE_CONFLICT\x10\xf3.\x12$\n" +

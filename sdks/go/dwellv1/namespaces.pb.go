@@ -131,9 +131,12 @@ type Namespace struct {
 	Deleting bool `protobuf:"varint,13,opt,name=deleting,proto3" json:"deleting,omitempty"`
 	// True if the namespace has been restored and not yet resumed, as last reported by the leader. It is false if
 	// `leader_id` is unset. See `Namespaces.GetPauseStatus`.
-	Paused        bool `protobuf:"varint,14,opt,name=paused,proto3" json:"paused,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Paused bool `protobuf:"varint,14,opt,name=paused,proto3" json:"paused,omitempty"`
+	// True if the relay of an outbox is absent or has a problem, as last reported by the leader. It is false if
+	// `leader_id` is unset. See `Outboxes.ListOutboxes`.
+	HasUnhealthyOutbox bool `protobuf:"varint,15,opt,name=has_unhealthy_outbox,json=hasUnhealthyOutbox,proto3" json:"has_unhealthy_outbox,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Namespace) Reset() {
@@ -260,6 +263,13 @@ func (x *Namespace) GetDeleting() bool {
 func (x *Namespace) GetPaused() bool {
 	if x != nil {
 		return x.Paused
+	}
+	return false
+}
+
+func (x *Namespace) GetHasUnhealthyOutbox() bool {
+	if x != nil {
+		return x.HasUnhealthyOutbox
 	}
 	return false
 }
@@ -1752,7 +1762,7 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\x06queues\x18\x01 \x01(\x04R\x06queues\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12 \n" +
-	"\vconnections\x18\x04 \x01(\x04R\vconnections\"\xa6\x03\n" +
+	"\vconnections\x18\x04 \x01(\x04R\vconnections\"\xd8\x03\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\x04R\agroupId\x12\x1a\n" +
@@ -1768,7 +1778,8 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\x04move\x18\v \x01(\v2\x0e.dwell.v1.MoveR\x04move\x12!\n" +
 	"\fusage_hidden\x18\f \x01(\bR\vusageHidden\x12\x1a\n" +
 	"\bdeleting\x18\r \x01(\bR\bdeleting\x12\x16\n" +
-	"\x06paused\x18\x0e \x01(\bR\x06pausedB\f\n" +
+	"\x06paused\x18\x0e \x01(\bR\x06paused\x120\n" +
+	"\x14has_unhealthy_outbox\x18\x0f \x01(\bR\x12hasUnhealthyOutboxB\f\n" +
 	"\n" +
 	"_leader_id\"\xb1\x01\n" +
 	"\x04Move\x12\x1c\n" +

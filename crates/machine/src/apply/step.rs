@@ -12,8 +12,8 @@ use crate::reply::Applied;
 use crate::state::mutation_rules::{Context, Reserved};
 use crate::state::{
     ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex, Leases, Meta,
-    OrderingGroups, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler, Schedules,
-    State, Timers, Topology, UserQuotas, Users, WriteGrants,
+    OrderingGroups, Outboxes, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler,
+    Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -30,6 +30,7 @@ pub(crate) struct Step<'a, S> {
     pub queues: &'a mut Queues,
     pub consumers: &'a mut Consumers,
     pub producers: &'a mut Producers,
+    pub outboxes: &'a mut Outboxes,
     pub topology: &'a mut Topology,
     pub policies: &'a mut Policies,
     pub tzdb: &'a mut ActiveTzdb,
@@ -89,6 +90,7 @@ impl<'a, S> Step<'a, S> {
             queues: &mut state.queues,
             consumers: &mut state.consumers,
             producers: &mut state.producers,
+            outboxes: &mut state.outboxes,
             topology: &mut state.topology,
             policies: &mut state.policies,
             tzdb: &mut state.tzdb,

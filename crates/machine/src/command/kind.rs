@@ -10,6 +10,7 @@ use super::namespace::{
     CreateNamespace, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace, ResumeNamespace, SettleNamespace,
     UpdateNamespace,
 };
+use super::outbox::{OutboxId, OutboxReport};
 use super::policy::{DeletePolicy, Policy, SetDefaultQueueType};
 use super::queue::{DeclareQueue, DeleteQueue, UpdateQueue};
 use super::schedule::{ControlSchedule, DeclareSchedule, DeleteSchedule, FireSchedules};
@@ -134,6 +135,14 @@ pub enum Command {
     EndConsoleSessions(EndConsoleSessions),
     #[prost(message, boxed, tag = "117")]
     Pinned(Box<Pinned>),
+    #[prost(message, tag = "120")]
+    ReportOutbox(OutboxReport),
+    /// Records that the leader has received no report for [`crate::limits::OUTBOX_SILENCE_MS_MAX`].
+    #[prost(message, tag = "121")]
+    MarkOutboxAbsent(OutboxId),
+    /// Deletes the status of an outbox.
+    #[prost(message, tag = "122")]
+    DeleteOutbox(OutboxId),
 }
 
 /// A command that applies only if the queue that it names has a given ID. Otherwise, it is refused as if the queue did

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::HOLDERS_MAX;
 use crate::record::MetaRecord;
-use crate::state::{ConsoleSessions, Consumers, Leases, Users, WriteGrants, read_catalog, read_meta};
+use crate::state::{ConsoleSessions, Consumers, Leases, Outboxes, Users, WriteGrants, read_catalog, read_meta};
 use crate::store::{Store, StoreRead, StoreResult, Table, WriteExt, key};
 
 /// Returns the recovery point that restoring `store` results in, if it has every log entry that was confirmed before
@@ -44,7 +44,7 @@ pub fn rebootstrap(
 }
 
 /// Converts a Raft group's data into the initial state of a new namespace. This removes the users, the namespace
-/// catalog and the cluster ID. All leases are lost.
+/// catalog, the outboxes and the cluster ID. All leases are lost.
 ///
 /// `complete_until_ms` is as for [`rebootstrap`]. `time_changes` is the number of times that the destination
 /// cluster's time has been set.
@@ -73,7 +73,8 @@ pub fn bootstrap_namespace(
     for name in WriteGrants::load(store)?.patterns().keys() {
         store.delete(Table::WriteGrants, name.as_bytes());
     }
-    Ok(())
+    // The new namespace may be a copy, to which the original's relays never report.
+    Outboxes::clear(store)
 }
 
 /// Invalidates all leases and console sessions, and stores `meta` with a record of the restore.

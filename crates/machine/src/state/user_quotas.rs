@@ -1,8 +1,8 @@
 //! Per-user quota accounting, so that no user can exhaust a namespace's limits.
 //!
 //! Queues, exchanges and schedules count against the user who declared them. Bindings count against the owner of their
-//! exchange. Consumers and their credit count against the user who attached them, and durable producers against
-//! the user who sends their requests.
+//! exchange. Consumers and their credit count against the user who attached them, and durable producers and
+//! outboxes against the user who sends their requests.
 //!
 //! An allocation is rejected if the user's total usage would exceed the capacity that is currently free. A single user
 //! can therefore take at most about half of the total, so some capacity is always left for others. Nodes apply the same
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::limits::{
-    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX,
+    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX, OUTBOXES_MAX,
     PUSH_QUEUES_MAX, QUEUES_MAX, SCHEDULES_MAX,
 };
 use crate::refusal::Refusal;
@@ -33,9 +33,10 @@ pub(crate) enum Resource {
     /// The memory that bindings and schedules use beyond their fixed overhead.
     DefinitionBytes,
     DurableProducers,
+    Outboxes,
 }
 
-const RESOURCES: usize = 9;
+const RESOURCES: usize = 10;
 
 impl Resource {
     fn limit(self) -> usize {
@@ -49,6 +50,7 @@ impl Resource {
             Resource::Leases => LEASES_MAX,
             Resource::DefinitionBytes => DEFINITION_BYTES_MAX,
             Resource::DurableProducers => DURABLE_PRODUCERS_MAX,
+            Resource::Outboxes => OUTBOXES_MAX,
         }
     }
 
@@ -64,6 +66,7 @@ impl Resource {
             Resource::Leases => "leases (including unused consumer credit)",
             Resource::DefinitionBytes => "bytes of bindings and schedules",
             Resource::DurableProducers => "durable producers",
+            Resource::Outboxes => "outboxes",
         }
     }
 
@@ -80,6 +83,7 @@ impl Resource {
             Resource::Leases => Refusal::TooManyLeases { limit },
             Resource::DefinitionBytes => Refusal::DefinitionsTooLarge { limit },
             Resource::DurableProducers => Refusal::TooManyProducers { limit },
+            Resource::Outboxes => Refusal::TooManyOutboxes { limit },
         }
     }
 }

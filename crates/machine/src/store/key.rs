@@ -189,6 +189,11 @@ pub(crate) fn dedupe(queue: u64, dedupe_id: &str) -> Vec<u8> {
     key
 }
 
+/// Returns the key of an `Outboxes` row. A user name contains no control characters, so a zero byte terminates it.
+pub(crate) fn outbox(user: &str, name: &str) -> Vec<u8> {
+    [user.as_bytes(), &[0], name.as_bytes()].concat()
+}
+
 /// The action that a timer performs. Timers with the same due time fire in the order of these variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]

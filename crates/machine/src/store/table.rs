@@ -97,11 +97,13 @@ pub enum Table {
     LastFailures = 42,
     /// The position of each durable producer, keyed by producer ID.
     Positions = 43,
+    /// The status of each outbox, keyed by user and name.
+    Outboxes = 44,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 42] = [
+    pub const ALL: [Table; 43] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -144,10 +146,11 @@ impl Table {
         Table::ConsoleSessions,
         Table::LastFailures,
         Table::Positions,
+        Table::Outboxes,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 44;
+    pub const TAGS_END: usize = 45;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.

@@ -380,6 +380,9 @@ impl Reference {
             Command::OpenConsoleSession(_) | Command::TouchConsoleSessions(_) | Command::EndConsoleSessions(_) => {
                 panic!("console sessions are tested separately")
             }
+            Command::ReportOutbox(_) | Command::MarkOutboxAbsent(_) | Command::DeleteOutbox(_) => {
+                panic!("outboxes are tested separately")
+            }
             Command::ResumeNamespace(_) => panic!("pauses are tested separately"),
             Command::SetStorageLimits(_) => panic!("storage limits are tested separately"),
             Command::Pinned(_) => panic!("pinned commands are tested separately"),

@@ -11,6 +11,7 @@ pub mod inventory;
 pub mod leases;
 pub mod membership;
 pub mod namespaces;
+pub mod outboxes;
 pub mod pause;
 pub mod policies;
 pub mod producers;

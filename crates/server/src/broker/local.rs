@@ -23,6 +23,7 @@ use crate::broker::handlers::inventory::InventoryHandler;
 use crate::broker::handlers::leases::LeasesHandler;
 use crate::broker::handlers::membership::MembershipHandler;
 use crate::broker::handlers::namespaces::NamespacesHandler;
+use crate::broker::handlers::outboxes::OutboxesHandler;
 use crate::broker::handlers::pause::PauseHandler;
 use crate::broker::handlers::policies::PoliciesHandler;
 use crate::broker::handlers::producers::ProducersHandler;
@@ -50,6 +51,7 @@ pub struct LocalBroker {
     pub(super) leases: LeasesHandler,
     pub(super) membership: MembershipHandler,
     pub(super) namespaces: NamespacesHandler,
+    pub(super) outboxes: OutboxesHandler,
     pub(super) pause: PauseHandler,
     pub(super) policies: PoliciesHandler,
     pub(super) producers: ProducersHandler,
@@ -77,6 +79,7 @@ impl LocalBroker {
             leases: LeasesHandler::new(resources),
             membership: MembershipHandler::new(resources),
             namespaces: NamespacesHandler::new(resources),
+            outboxes: OutboxesHandler::new(resources),
             pause: PauseHandler::new(resources),
             policies: PoliciesHandler::new(resources),
             producers: ProducersHandler::new(resources),

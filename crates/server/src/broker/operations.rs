@@ -140,6 +140,12 @@ operations! {
         DeletePolicyRequest => policies.delete_policy, Change, |_| vec![Administrator];
         SetDefaultQueueTypeRequest => policies.set_default_queue_type, Change, |_| vec![Administrator];
         ListPoliciesRequest => policies.list_policies, Status, |_| vec![Admitted];
+        // Outboxes are scoped to the caller.
+        ReportOutboxRequest => outboxes.report_outbox, Traffic, |_| vec![AnyChange];
+        ListOutboxesRequest => outboxes.list_outboxes, Status, |_| vec![Admitted];
+        DeleteOutboxRequest => outboxes.delete_outbox, Change, |it| {
+            vec![if it.user.is_some() { Administrator } else { AnyChange }]
+        };
         // Operations on stored messages. The recall permission also covers messages published by other users.
         RecallRequest => inventory.recall, Targeted, |it| recalled(it.target.as_ref());
         RescheduleRequest => inventory.reschedule, Targeted, |it| recalled(it.target.as_ref());

@@ -17,6 +17,7 @@ use crate::broker::backup_limiter::BackupLimiter;
 use crate::broker::dispatcher::Dispatcher;
 use crate::broker::owner_gate::OwnerGate;
 use crate::broker::producer_order::ProducerOrder;
+use crate::broker::relay_monitor::RelayMonitor;
 use crate::broker::validate::Limits;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
@@ -42,6 +43,8 @@ pub struct Resources {
     pub dispatcher: Arc<Dispatcher>,
     /// The order of the calls that durable producers have in flight.
     pub producer_order: ProducerOrder,
+    /// The leader's contact with the relays of outboxes.
+    pub relay_monitor: RelayMonitor,
     /// The cluster clock, used to validate the times in requests.
     pub clock: ClusterClock,
     /// The configured limits for request validation.

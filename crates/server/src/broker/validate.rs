@@ -17,6 +17,7 @@ mod malformed_input_tests;
 mod inventory;
 mod membership;
 mod namespaces;
+mod outboxes;
 mod policies;
 mod publish;
 mod push;
@@ -41,6 +42,7 @@ pub use inventory::{
 };
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_name, update_namespace};
+pub use outboxes::{delete_outbox, report_outbox};
 pub use policies::{set_default_queue_type, set_policy};
 pub use publish::{expiry, producer, publish, transact};
 pub use scaling::{Scaling, scaled_namespace, scaling};

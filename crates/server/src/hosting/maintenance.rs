@@ -152,6 +152,7 @@ impl ReplicaState {
                 idle_at_index: hibernation.idle_at_index,
                 settled_epoch,
                 paused: namespace.is_paused(),
+                has_unhealthy_outbox: namespace.has_unhealthy_outbox(),
                 queues,
                 messages,
                 bytes,

@@ -28,6 +28,7 @@ use crate::broker::local::LocalBroker;
 use crate::broker::owner_enforcer::OwnerEnforcer;
 use crate::broker::owner_gate::OwnerGate;
 use crate::broker::producer_order::ProducerOrder;
+use crate::broker::relay_monitor::RelayMonitor;
 use crate::broker::replicas::{Replica, Replicas};
 use crate::broker::resources::Resources;
 use crate::broker::storage_limits;
@@ -189,10 +190,12 @@ impl ReplicaManager {
             access,
             owner_gate,
             producer_order: ProducerOrder::default(),
+            relay_monitor: RelayMonitor::default(),
             ..system.clone()
         };
         group.spawn(OwnerEnforcer::new(&resources).run());
         group.spawn(storage_limits::replicate(resources.clone()));
+        group.spawn(resources.relay_monitor.clone().run(group.clone()));
         system.archiver.follow(&group, &record.name, (record.origin == 0).then_some(record.created_at_ms));
         let served = resources.clone();
         let broker = Box::new(move || LocalBroker::new(&served));
@@ -353,7 +356,7 @@ async fn signal_election(mut leadership: watch::Receiver<Leadership>, elected: A
     }
 }
 
-/// Keeps the namespace's quota usage and pause flag up to date while this node is its leader.
+/// Keeps the namespace's quota usage and status flags up to date while this node is its leader.
 async fn count_usage(group: Group, namespace: Namespace) {
     // The first report of a restored namespace can precede the first count.
     namespace.set_paused(group.read(Consistency::Stale, dwell_machine::Machine::is_paused).await.unwrap_or_default());
@@ -361,9 +364,11 @@ async fn count_usage(group: Group, namespace: Namespace) {
     while leadership.wait_for(|now| now.is_local).await.is_ok() {
         let Some(applied) = group.progress().applied_beyond(counted_at).await else { return };
         counted_at = applied;
-        let read = group.read(Consistency::Stale, |machine| (machine.usage(), machine.is_paused()));
-        let Ok((usage, is_paused)) = read.await else { return };
+        let read = group
+            .read(Consistency::Stale, |machine| (machine.usage(), machine.is_paused(), machine.has_unhealthy_outbox()));
+        let Ok((usage, is_paused, has_unhealthy_outbox)) = read.await else { return };
         namespace.set_paused(is_paused);
+        namespace.set_unhealthy_outbox(has_unhealthy_outbox);
         namespace.set_usage(usage);
         tokio::time::sleep(USAGE_INTERVAL).await;
     }

@@ -19,6 +19,7 @@ struct Inner {
     /// read it without taking the lock.
     is_full: AtomicBool,
     is_paused: AtomicBool,
+    has_unhealthy_outbox: AtomicBool,
     declare_lock: Arc<RwLock<()>>,
     /// A copy of the quotas for subscribers.
     quotas: watch::Sender<Quotas>,
@@ -112,9 +113,15 @@ impl Namespace {
     /// Creates a namespace with zero recorded usage.
     pub fn new(name: &str, quotas: Quotas) -> Namespace {
         let accounting = Mutex::new(Accounting { quotas, usage: Usage::default() });
-        let (is_full, is_paused, declare_lock) = Default::default();
-        let quotas = watch::Sender::new(quotas);
-        Namespace(Arc::new(Inner { name: name.to_owned(), accounting, is_full, is_paused, declare_lock, quotas }))
+        Namespace(Arc::new(Inner {
+            name: name.to_owned(),
+            accounting,
+            is_full: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
+            has_unhealthy_outbox: AtomicBool::new(false),
+            declare_lock: Arc::default(),
+            quotas: watch::Sender::new(quotas),
+        }))
     }
 
     /// Returns the name of the namespace.
@@ -161,6 +168,16 @@ impl Namespace {
     /// Records whether the namespace is paused, for the leader's reports.
     pub fn set_paused(&self, is_paused: bool) {
         self.0.is_paused.store(is_paused, Ordering::Relaxed);
+    }
+
+    /// Returns whether an outbox was last recorded as unhealthy. Only the leader keeps this up to date.
+    pub fn has_unhealthy_outbox(&self) -> bool {
+        self.0.has_unhealthy_outbox.load(Ordering::Relaxed)
+    }
+
+    /// Records whether any outbox is unhealthy, for the leader's reports.
+    pub fn set_unhealthy_outbox(&self, is_unhealthy: bool) {
+        self.0.has_unhealthy_outbox.store(is_unhealthy, Ordering::Relaxed);
     }
 
     /// Rejects a publish if it would increase the usage of a quota that has been reached.

@@ -193,8 +193,8 @@ async fn add_requested_user(root: &Caller, mut request: v1::AddUserRequest) {
 }
 
 /// Lists every RPC with a sample request and its required permissions. Each permission is a letter: `r` (read), `w`
-/// (write), `c` (configure), `m` (recall), `v` (view), `b` (browse), `k` (backup) or `a` (administrator). An empty
-/// string means that any authenticated user may call the RPC.
+/// (write), `c` (configure), `m` (recall), `v` (view), `b` (browse), `k` (backup), `a` (administrator) or `x` (any of
+/// the first four). An empty string means that any authenticated user may call the RPC.
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let q = || "q".to_owned();
     let settings = v1::QueueSettings {
@@ -376,6 +376,10 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Namespaces/ResumeNamespace", list(), "a"),
         ("Namespaces/DrainNode", list(), "a"),
         ("Namespaces/GetPlacement", list(), "a"),
+        ("Outboxes/ReportOutbox", list(), "x"),
+        ("Outboxes/ListOutboxes", list(), ""),
+        ("Outboxes/DeleteOutbox", list(), "x"),
+        ("Outboxes/DeleteOutbox", v1::DeleteOutboxRequest { user: Some(q()), name: q() }.encode_to_vec(), "a"),
         ("Policies/SetPolicy", list(), "a"),
         ("Policies/DeletePolicy", list(), "a"),
         ("Policies/ListPolicies", list(), ""),
@@ -440,15 +444,15 @@ async fn permissions_match_the_table() {
     let users = [
         ("viewer", "v"),
         ("browser", "vb"),
-        ("reader", "vbr"),
+        ("reader", "vbrx"),
         // The recall permission defaults to the write permission.
-        ("writer", "vwm"),
-        ("publisher", "vw"),
-        ("mover", "vm"),
-        ("configurer", "vc"),
+        ("writer", "vwmx"),
+        ("publisher", "vwx"),
+        ("mover", "vmx"),
+        ("configurer", "vcx"),
         ("backup", "k"),
         ("administrator", "vka"),
-        ("root", "vbrwmcka"),
+        ("root", "vbrwmckax"),
     ];
 
     let nobody = Caller { authorization: None, ..root.clone() };

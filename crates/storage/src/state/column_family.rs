@@ -50,6 +50,7 @@ impl Family {
             | Table::Consumers
             | Table::Producers
             | Table::Positions
+            | Table::Outboxes
             | Table::Leases
             | Table::Places
             | Table::LastFailures

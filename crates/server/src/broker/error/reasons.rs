@@ -60,6 +60,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::TooManyBindings { .. }
         | Refusal::TooManyPolicies { .. }
         | Refusal::TooManyProducers { .. }
+        | Refusal::TooManyOutboxes { .. }
         | Refusal::TooManySchedules { .. }
         | Refusal::TooManyConsumers { .. }
         | Refusal::TooManyLeases { .. }
@@ -96,6 +97,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::ProducerEnded { .. } => new(Reason::ProducerEnded),
         Refusal::PositionMismatch { .. } => new(Reason::PositionMismatch),
         Refusal::ProducerNotFound { .. } => new(Reason::ProducerNotFound),
+        Refusal::OutboxNotFound { .. } => new(Reason::OutboxNotFound),
         Refusal::NotTheFirstUser
         | Refusal::LastAdministrator { .. }
         | Refusal::UserIsExternal { .. }

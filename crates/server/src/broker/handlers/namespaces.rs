@@ -314,8 +314,11 @@ impl NamespacesHandler {
     }
 
     async fn describe_default(&self) -> Result<v1::Namespace, RequestError> {
-        let (usage, paused) =
-            self.executor.group().read(Consistency::Stale, |machine| (machine.usage(), machine.is_paused())).await?;
+        let read = self
+            .executor
+            .group()
+            .read(Consistency::Stale, |machine| (machine.usage(), machine.is_paused(), machine.has_unhealthy_outbox()));
+        let (usage, paused, has_unhealthy_outbox) = read.await?;
         let node_ids: Vec<_> = self.cluster_view.members().into_keys().collect();
         Ok(v1::Namespace {
             name: DEFAULT_NAMESPACE.to_owned(),
@@ -328,6 +331,7 @@ impl NamespacesHandler {
             messages: usage.messages,
             bytes: usage.bytes,
             paused,
+            has_unhealthy_outbox,
             ..v1::Namespace::default()
         })
     }
@@ -372,6 +376,7 @@ fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
         usage_hidden: false,
         deleting: record.is_deleting,
         paused: lead.paused,
+        has_unhealthy_outbox: lead.has_unhealthy_outbox,
     }
 }
 

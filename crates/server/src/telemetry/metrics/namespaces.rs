@@ -20,6 +20,8 @@ pub struct ReplicaSample<'a> {
     pub usage: Option<Usage>,
     /// Whether the namespace is paused, or `None` if its state machine did not respond.
     pub is_paused: Option<bool>,
+    /// The number of outboxes whose relay is absent, or `None` if the state machine did not respond.
+    pub outboxes_absent: Option<u64>,
 }
 
 /// The names and help strings for a pair of gauges. One gauge reports a value per namespace, and the other reports the
@@ -30,7 +32,7 @@ struct NamespaceGauge {
     read: fn(&ReplicaSample<'_>) -> Option<u64>,
 }
 
-const GAUGES: [NamespaceGauge; 7] = [
+const GAUGES: [NamespaceGauge; 8] = [
     NamespaceGauge {
         each: ("dwell_namespace_is_leader", "1 if this node leads the namespace."),
         all: ("dwell_node_leaders", "Namespaces that this node leads."),
@@ -45,6 +47,14 @@ const GAUGES: [NamespaceGauge; 7] = [
         each: ("dwell_namespace_paused", "1 if the namespace has been restored and not yet resumed."),
         all: ("dwell_node_paused", "Replicas on this node whose namespace has been restored and not yet resumed."),
         read: |it| it.is_paused.map(u64::from),
+    },
+    NamespaceGauge {
+        each: ("dwell_namespace_outboxes_absent", "Outboxes of the namespace whose relays have stopped reporting."),
+        all: (
+            "dwell_node_outboxes_absent",
+            "Outboxes in all replicas on this node whose relays have stopped reporting.",
+        ),
+        read: |it| it.outboxes_absent,
     },
     NamespaceGauge {
         each: ("dwell_namespace_unapplied_entries", "Committed log entries that this node's replica has not applied."),
@@ -108,6 +118,7 @@ mod tests {
             has_leader: true,
             unapplied: 0,
             is_paused: Some(number == 999),
+            outboxes_absent: Some(0),
             usage: (number != 1).then_some(Usage { queues: 1, messages: 2, bytes: 3 }),
         });
         let scrape = Registry::new();

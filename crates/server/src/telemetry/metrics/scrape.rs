@@ -104,6 +104,7 @@ async fn with_timeout<T>(read: impl Future<Output = Result<T, ReadError>>) -> Op
 struct Summary {
     usage: Usage,
     is_paused: bool,
+    outboxes_absent: u64,
     schedules_pending: usize,
     schedules_forbidden: usize,
     durable_producers: usize,
@@ -117,6 +118,7 @@ impl Summary {
         let read = group.read(Consistency::Stale, |machine| Summary {
             usage: machine.usage(),
             is_paused: machine.is_paused(),
+            outboxes_absent: machine.outboxes().filter(|outbox| outbox.is_absent()).count() as u64,
             schedules_pending: machine.schedules_pending(),
             schedules_forbidden: machine.schedules_forbidden(),
             durable_producers: machine.durable_producer_ids().len(),
@@ -137,6 +139,7 @@ fn sample<'a>(replica: &'a Replica, summary: Option<&Summary>) -> ReplicaSample<
         unapplied: status.committed_index.saturating_sub(status.applied_index),
         usage: summary.map(|summary| summary.usage),
         is_paused: summary.map(|summary| summary.is_paused),
+        outboxes_absent: summary.map(|summary| summary.outboxes_absent),
     }
 }
 
