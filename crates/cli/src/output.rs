@@ -11,6 +11,7 @@ use clap::ValueEnum;
 use comfy_table::presets;
 use dwell_admin::Report;
 pub use dwell_admin::plural;
+pub use dwell_server::shell_word;
 use serde_json::{Value, json};
 
 /// The value of `--output`.
@@ -118,12 +119,6 @@ pub fn list<const N: usize, T: Listed<N>>(format: OutputFormat, items: &[T]) -> 
         OutputFormat::Table if items.is_empty() => line(T::EMPTY),
         OutputFormat::Table => print_table(table(&T::COLUMNS).add_rows(items.iter().map(T::row))),
     }
-}
-
-/// Quotes text as a single shell word, if it needs that.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+@=:".contains(c);
-    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
 
 /// Formats bytes as hexadecimal digits.

@@ -25,6 +25,7 @@ mod schedule_definition;
 mod schedules;
 mod permissions;
 mod pause;
+mod outboxes;
 mod namespaces;
 mod cluster;
 mod connections;
@@ -73,6 +74,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(schedules::routes())
         .merge(permissions::routes())
         .merge(pause::routes())
+        .merge(outboxes::routes())
 }
 
 fn cluster_wide() -> OpenApiRouter<AppState> {

@@ -30,6 +30,7 @@ mod node_authentication;
 mod object_stores;
 mod operating_system;
 mod outbox;
+mod outbox_status;
 mod peer_trust;
 mod placement;
 mod point_in_time;

@@ -28,7 +28,7 @@ pub enum ClusterCommand {
     /// Show the cluster's health, and the role, log position and disk usage of each node
     ///
     /// The cluster is `healthy`, `degraded` (it has a leader, but also the listed problems) or `unavailable` (it has no
-    /// leader).
+    /// leader). The problems include outboxes whose relay is absent, is behind or has failed rows.
     ///
     /// If nodes are missing, lists the namespaces that have lost their majority or have no redundancy left, and the
     /// steps that restore them. Exits with status 1 if a majority is lost.

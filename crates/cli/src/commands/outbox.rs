@@ -1,5 +1,7 @@
 //! `dwell outbox`: relays the rows of a PostgreSQL table.
 
+mod delete;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -42,15 +44,26 @@ enum OutboxCommand {
         #[arg(long)]
         apply: bool,
     },
+    /// Stop expecting a relay for an outbox that is no longer in use
+    ///
+    /// Removes the outbox from `dwell status` and the console until a relay reports it again. Deletes no rows or messages.
+    Delete(delete::DeleteArguments),
+}
+
+pub async fn run(global: &GlobalArguments, arguments: OutboxArguments) -> anyhow::Result<()> {
+    match &arguments.command {
+        Some(OutboxCommand::Delete(arguments)) => delete::run(global, arguments).await,
+        _ => run_with_database(global, arguments).await,
+    }
 }
 
 #[cfg(not(feature = "outbox"))]
-pub async fn run(_: &GlobalArguments, _: OutboxArguments) -> anyhow::Result<()> {
+async fn run_with_database(_: &GlobalArguments, _: OutboxArguments) -> anyhow::Result<()> {
     Err(crate::errors::missing_feature::MissingFeature { command: "outbox", feature: "outbox" }.into())
 }
 
 #[cfg(feature = "outbox")]
-pub async fn run(global: &GlobalArguments, arguments: OutboxArguments) -> anyhow::Result<()> {
+async fn run_with_database(global: &GlobalArguments, arguments: OutboxArguments) -> anyhow::Result<()> {
     use anyhow::Context as _;
     use dwell_outbox::{Database, Metrics, Relay, Schema};
     use serde_json::json;

@@ -70,6 +70,7 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
         }
         Reason::PolicyNotFound => "Run `dwell policy list` to list policies.",
         Reason::ProducerNotFound => "Run `dwell producer list` to list durable producers and their owners.",
+        Reason::OutboxNotFound => "Run `dwell status`, which shows the command for each outbox without a relay.",
         Reason::NamespaceNotFound => {
             "Run `dwell namespace list` to list namespaces, or `dwell namespace create NAME` to create one."
         }

@@ -219,6 +219,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Relay the outbox", "dwell outbox --database-url postgres://relay@localhost/shop"),
     ("Create the outbox", "dwell outbox init --apply --database-url postgres://relay@localhost/shop"),
     ("Save the SQL as a migration", "dwell outbox init > outbox.sql"),
+    ("Retire an outbox whose database is gone", "dwell outbox delete shop.dwell-1a2b3c4d"),
     ("Measure maximum throughput for 30 seconds", "dwell bench --duration 30s"),
     ("Measure how late delayed messages arrive", "dwell bench --rate 1000 --duration 30s --delay 5s"),
     ("Print the version as JSON", "dwell version --output json"),

@@ -39,6 +39,8 @@ pub struct Namespace {
     deleting: bool,
     /// Whether the namespace has been restored and not yet resumed. False if there is no leader.
     paused: bool,
+    /// Whether the relay of an outbox is absent or has a problem. False if there is no leader.
+    has_unhealthy_outbox: bool,
     zones: Vec<String>,
     quotas: Quotas,
     /// Null if there is no leader, or if the user may not see all queues of the namespace.
@@ -82,6 +84,7 @@ impl From<v1::Namespace> for Namespace {
             leader_id,
             deleting: namespace.deleting,
             paused: namespace.paused,
+            has_unhealthy_outbox: namespace.has_unhealthy_outbox,
             moving: namespace.r#move.is_some(),
             zones,
             quotas,

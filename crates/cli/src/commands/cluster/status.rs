@@ -1,6 +1,7 @@
 //! `dwell cluster status`: shows the status that each node reports.
 
 mod health;
+mod outboxes;
 mod quorum;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +52,9 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let assessment = quorum::assess(global.namespace(), newest, &down);
     let mut health = Health::assess(newest, &down, nodes.iter().map(|(id, node)| (*id, &node.status)));
     health.warnings.extend(assessment.at_risk.iter().map(ToString::to_string));
+    if health.is_available() {
+        health.warnings.extend(outboxes::warnings(&client, global.named_namespace()).await);
+    }
     match global.output {
         OutputFormat::Json => print_json(&nodes, &health, &newest.draining_node_ids, &assessment)?,
         OutputFormat::Table => {

@@ -41,6 +41,11 @@ impl Health {
         Health { leader_id, members, up: members - down.len(), warnings }
     }
 
+    /// Returns whether a leader and a majority of the voters are up.
+    pub fn is_available(&self) -> bool {
+        self.leader_id.is_some()
+    }
+
     /// Returns `healthy`, `degraded` or `unavailable`.
     pub fn name(&self) -> &'static str {
         match self.leader_id {
@@ -55,7 +60,7 @@ impl fmt::Display for Health {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let leader = self.leader_id.map_or("there is no leader".to_owned(), |id| format!("node {id} is the leader"));
         write!(formatter, "{}: {} of {} up, and {leader}", self.name(), self.up, output::plural(self.members, "node"))?;
-        self.warnings.iter().try_for_each(|warning| write!(formatter, "\n  {warning}"))
+        self.warnings.iter().try_for_each(|warning| write!(formatter, "\n  {}", output::escape::value(warning)))
     }
 }
 
