@@ -1,7 +1,9 @@
+import assert from "node:assert/strict";
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { connect } from "node:http2";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -93,6 +95,24 @@ export class Cluster {
   startStuckWorker(queue: string) {
     const env = { ...ENVIRONMENT, DWELL_SERVER: this.find(/DWELL_SERVER=(\S+)/) };
     this.workers.push(spawn(BINARY, ["consume", queue, "--no-ack", "--credit=2"], { env, stdio: "ignore" }));
+  }
+
+  /** Reports as an outbox's relay does, which is possible only over gRPC. Each text must be shorter than 128 bytes. */
+  async reportOutbox(namespace: string, name: string, problem: string) {
+    const field = (number: number, text: string) => [(number << 3) | 2, Buffer.byteLength(text), ...Buffer.from(text)];
+    const message = [...field(1, name), ...field(4, problem)];
+    const session = connect(`http://${this.find(/DWELL_SERVER=([^\s,]+)/)}`);
+    const call = session.request({
+      ":method": "POST",
+      ":path": "/dwell.v1.Outboxes/ReportOutbox",
+      "content-type": "application/grpc",
+      "dwell-namespace": namespace,
+    });
+    call.end(Buffer.from([0, 0, 0, message.length >> 8, message.length, ...message])).resume();
+    // A call that fails has its status in the headers, and no trailers.
+    const [headers] = await Promise.race([once(call, "trailers"), once(call, "close")]);
+    session.close();
+    assert.equal(headers?.["grpc-status"], "0");
   }
 
   /** Kills a node's original process, and suspends the supervisor so that it stays down until `restartNodes`. */
