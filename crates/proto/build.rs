@@ -43,7 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("operations.rs"), operations_macro(&descriptors))?;
     let mut types = tonic_prost_build::Config::new();
     types.enable_type_names();
-    types.skip_debug([".dwell.v1.PushSettings"]);
+    types.skip_debug([".dwell.v1.PushSettings", ".dwell.v1.DeclareQueueResponse", ".dwell.v1.UpdateQueueResponse"]);
     tonic_prost_build::configure()
         .codec_path("crate::request::RequestCodec")
         .bytes(".")
@@ -54,6 +54,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".dwell.v1.Failure.metadata")
         .btree_map(".dwell.v1.Filter.headers")
         .btree_map(".dwell.v1.ListSchedulesRequest.headers")
+        .btree_map(".dwell.v1.PushSettings.headers")
         .btree_map(".dwell.v1.User.namespaces")
         .btree_map(".dwell.peer.v1.AnnounceResponse.compaction_pressure")
         .btree_map(".externalscaler.ScaledObjectRef.scalerMetadata")

@@ -177,24 +177,25 @@ impl Client {
         let (declared_with, version) = (settings.declared_with.clone(), settings.version);
         let settings = Some(settings.into_proto().0);
         let message = v1::DeclareQueueRequest { queue: queue.into(), settings, declared_with, version };
-        let v1::DeclareQueueResponse { created, warnings, updated, superseded } =
+        let v1::DeclareQueueResponse { created, warnings, updated, superseded, push_secret } =
             self.core.call(Policy::DECLARE, message).await.result?;
-        Ok(Declared { created, warnings, updated, superseded })
+        let push_secret = (!push_secret.is_empty()).then_some(push_secret);
+        Ok(Declared { created, warnings, updated, superseded, push_secret })
     }
 
     /// Updates a queue's settings. Any value that is not specified in `settings` is left unchanged.
-    ///
-    /// Returns the server's warnings, as described in [`Declared::warnings`].
     ///
     /// # Errors
     ///
     /// - [`Error::NotFound`] if the queue does not exist.
     /// - [`Error::FailedPrecondition`] on an attempt to change `priority_max` or `single_active_consumer`, which are
     ///   fixed at declaration.
-    pub async fn update_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Vec<String>, Error> {
+    pub async fn update_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
         let (settings, fields) = settings.into_proto();
         let message = v1::UpdateQueueRequest { queue: queue.into(), settings: Some(settings), fields };
-        Ok(self.core.call(Policy::WRITE, message).await.result?.warnings)
+        let v1::UpdateQueueResponse { warnings, push_secret } = self.core.call(Policy::WRITE, message).await.result?;
+        let push_secret = (!push_secret.is_empty()).then_some(push_secret);
+        Ok(Declared { updated: true, warnings, push_secret, ..Declared::default() })
     }
 
     /// Deletes a queue and its messages, and returns the number of messages deleted.

@@ -1,6 +1,6 @@
 //! The reasons for which the state machine refuses a command.
 
-use crate::command::{InvalidCombination, Suspension, WorkKind};
+use crate::command::{InvalidCombination, Suspension, Unpushable, WorkKind};
 
 /// The reason that a command was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,6 +40,15 @@ pub enum Refusal {
     SettingUnknown { field: String },
     #[error(transparent)]
     InvalidCombination(InvalidCombination),
+    #[error("the push URL ends in `?...`, which keeps the query only of the queue's current URL; give the whole URL")]
+    PushQueryMissing,
+    #[error(
+        "the push header `{name}` needs a value, because a queue keeps one only while its URL stays the same; give the \
+         value, or remove the header"
+    )]
+    PushHeaderMissing { name: String },
+    #[error("queue `{queue}` could never push the message: {problem}")]
+    Unpushable { queue: String, problem: Unpushable },
     #[error(
         "queue `{queue}` does not allow `Receive` calls because `single_active_consumer` is set; use a consumer instead"
     )]

@@ -16,7 +16,7 @@ pub fn generate(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
         messages.insert(message.name().to_owned(), message_entry(&message));
         for field in fields(&message) {
             match field.kind() {
-                Kind::Message(inner) => pending.push(inner),
+                Kind::Message(inner) if !field.is_map() => pending.push(inner),
                 Kind::Enum(inner) => enums.extend([(inner.name().to_owned(), enum_entry(&inner))]),
                 _ => {}
             }
@@ -69,6 +69,10 @@ fn enum_entry(choice: &EnumDescriptor) -> String {
 
 fn type_name(field: &FieldDescriptor) -> String {
     match &field.kind() {
+        Kind::Message(entry) if field.is_map() && entry.fields().all(|part| part.kind() == Kind::String) => {
+            "BTreeMap<String, String>"
+        }
+        Kind::String if field.is_list() => "Vec<String>",
         Kind::Int64 if field.name().ends_with("_ms") => "Duration",
         Kind::Bool => "bool",
         Kind::Int32 => "i32",

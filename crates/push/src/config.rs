@@ -1,5 +1,6 @@
 //! The settings of a node and of a queue.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -44,6 +45,10 @@ pub struct Endpoint {
     pub format: Format,
     /// The decoded secrets. A request has one signature for each.
     pub keys: Vec<Vec<u8>>,
+    /// The HTTP headers of every request.
+    pub headers: BTreeMap<String, String>,
+    /// The names of the HTTP headers that messages may set.
+    pub message_headers: Vec<String>,
     /// The longest delay that a `Retry-After` header can cause.
     pub retry_after_max: Duration,
 }

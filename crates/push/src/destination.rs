@@ -1,12 +1,10 @@
 //! A queue's URL, and the paths that messages may append to it.
 
+use dwell_machine::PushRequest;
 use http::{HeaderValue, Uri};
 use url::{Position, Url};
 
 use crate::error::{Error, Failure};
-
-/// The message header that extends the URL.
-pub const PATH_HEADER: &str = "dwell-push-path";
 
 /// A validated push URL.
 pub struct Destination {
@@ -38,29 +36,17 @@ impl Destination {
         })
     }
 
-    /// Returns the path and query of a request. `suffix` is the value of the message's [`PATH_HEADER`].
-    pub fn target(&self, suffix: Option<&str>) -> Result<Uri, Failure> {
-        let Some(suffix) = suffix else { return Ok(self.target.clone()) };
-        let invalid = |rule: &str| Failure::InvalidMessage(format!("`{PATH_HEADER}` {rule} (got {suffix:?})"));
-        let (path, query) = suffix.split_once('?').map_or((suffix, None), |(path, query)| (path, Some(query)));
-        let path = path.strip_prefix('/').unwrap_or(path);
-        if !path.split_terminator('/').all(is_plain_segment) {
-            return Err(invalid("must have segments of letters, digits and `-._~:@+,=`, none of them only dots"));
-        }
-        // Servers disagree about repeated parameters, so a second query could override the first.
-        if query.is_some() && self.target.query().is_some() {
-            return Err(invalid("must not have a query, because the queue's URL has one"));
-        }
+    /// Returns the path and query of a request, with the additions that its message has [chosen](PushRequest).
+    pub fn target(&self, chosen: &PushRequest<'_>) -> Result<Uri, Failure> {
         let mut target = self.target.path().to_owned();
-        if !path.is_empty() && !target.ends_with('/') {
+        if !chosen.path.is_empty() && !target.ends_with('/') {
             target.push('/');
         }
-        target.push_str(path);
-        if let Some(query) = query.or(self.target.query()) {
+        target.push_str(chosen.path);
+        if let Some(query) = self.target.query().or(chosen.query) {
             target.extend(["?", query]);
         }
-        let is_encoded = target.is_ascii() && !target.contains('#');
-        target.parse::<Uri>().ok().filter(|_| is_encoded).ok_or_else(|| invalid("must have a percent-encoded query"))
+        target.parse::<Uri>().map_err(|error| Failure::InvalidMessage(error.to_string()))
     }
 }
 
@@ -68,31 +54,31 @@ fn invalid_url(reason: impl ToString) -> Error {
     Error::InvalidUrl(reason.to_string())
 }
 
-/// Returns `true` if no server can take `segment` for a parent directory. Servers differ in how they normalize escapes,
-/// backslashes and semicolons, so none of these is accepted.
-fn is_plain_segment(segment: &str) -> bool {
-    segment.bytes().any(|byte| byte != b'.')
-        && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:@+,=".contains(&byte))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn target(url: &str, suffix: &str) -> Option<String> {
-        Destination::parse(url).unwrap().target(Some(suffix)).ok().map(|target| target.to_string())
+    fn target(url: &str, suffix: &str) -> String {
+        let headers = [(dwell_machine::PUSH_PATH_HEADER.to_owned(), suffix.to_owned())].into();
+        Destination::parse(url).unwrap().target(&PushRequest::parse(&headers).unwrap()).unwrap().to_string()
     }
 
     #[test]
     fn a_message_can_only_extend_the_path() {
-        assert_eq!(target("http://a/hooks", "-admin").unwrap(), "/hooks/-admin");
-        assert_eq!(target("http://a/hooks/", "/b/c/?d=%20").unwrap(), "/hooks/b/c/?d=%20");
-        assert_eq!(target("http://a/hooks", "?b").unwrap(), "/hooks?b");
-        assert_eq!(target("http://a?tenant=1", "b").unwrap(), "/b?tenant=1");
-        assert_eq!(target("http://a?tenant=1", "b?tenant=2"), None);
-        for suffix in ["..", "b/../c", ".", "%41", "b;c", "b\\c", "//b", "http://b", "b c", "b\n", "?b c", "?b#c", "é"]
-        {
-            assert_eq!(target("http://a/hooks", suffix), None, "{suffix}");
+        assert_eq!(target("http://a/hooks", "-admin"), "/hooks/-admin");
+        assert_eq!(target("http://a/hooks/", "/b%20c/?d=%20"), "/hooks/b%20c/?d=%20");
+        assert_eq!(target("http://a/hooks", "?b"), "/hooks?b");
+        assert_eq!(target("http://a?tenant=1", "b"), "/b?tenant=1");
+    }
+
+    #[test]
+    fn every_character_that_a_publish_accepts_is_sent() {
+        let destination = Destination::parse("http://a/").unwrap();
+        for suffix in ('\0'..='\u{ff}').flat_map(|it| [format!("b{it}c"), format!("b?{it}")]) {
+            let headers = [(dwell_machine::PUSH_PATH_HEADER.to_owned(), suffix.clone())].into();
+            if let Ok(chosen) = PushRequest::parse(&headers) {
+                assert_eq!(destination.target(&chosen).unwrap().to_string(), format!("/{suffix}"));
+            }
         }
     }
 

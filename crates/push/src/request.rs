@@ -7,50 +7,15 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use dwell_client::{Handle, Message};
+use dwell_machine::{PUSH_HEADER_PREFIX, PUSH_PATH_HEADER, PushRequest, PushRules, Unpushable, push_headers_apply};
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
 use serde::Serialize;
 
-use crate::config::Format;
-use crate::destination::{Destination, PATH_HEADER};
+use crate::config::{Endpoint, Format};
+use crate::destination::Destination;
 use crate::error::Failure;
 use crate::signature::{Signer, webhook_id};
-
-/// The prefix of message headers that become HTTP headers.
-const HEADER_PREFIX: &str = "dwell-push-header-";
-
-/// Headers that affect the signature, the framing, or how proxies and frameworks route a request. Each entry also
-/// covers the names that continue it after a hyphen.
-const RESERVED: &[&str] = &[
-    "cf-connecting-ip",
-    "connection",
-    "content",
-    "dwell",
-    "expect",
-    "forwarded",
-    "host",
-    "http2-settings",
-    "keep-alive",
-    "proxy",
-    "svix",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "true-client-ip",
-    "upgrade",
-    "user-agent",
-    "webhook",
-    "x-client-ip",
-    "x-envoy",
-    "x-forwarded",
-    "x-host",
-    "x-http",
-    "x-method-override",
-    "x-middleware",
-    "x-original",
-    "x-real-ip",
-    "x-rewrite-url",
-];
 
 /// The content of one delivery attempt.
 #[derive(Clone, Default)]
@@ -80,10 +45,16 @@ struct Metadata<'a> {
 
 impl Attempt {
     /// Builds the request, and signs it with the current time.
-    pub fn request(&self, to: &Destination, format: Format, signer: &Signer) -> Result<Request<Bytes>, Failure> {
-        let target = to.target(self.message.headers.get(PATH_HEADER).map(String::as_str))?;
-        let mut headers = custom_headers(&self.message)?;
-        let (content_type, body) = match (format, self.message.content_type.as_str()) {
+    pub fn request(&self, to: &Destination, endpoint: &Endpoint, signer: &Signer) -> Result<Request<Bytes>, Failure> {
+        let chosen = self.chosen(endpoint).map_err(|problem| Failure::InvalidMessage(problem.to_string()))?;
+        let target = to.target(&chosen)?;
+        let mut headers = trace_context(&self.message);
+        let of_queue = endpoint.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        for (name, value) in chosen.headers.into_iter().chain(of_queue) {
+            let parsed = name.parse::<HeaderName>().map_err(|error| Failure::InvalidMessage(error.to_string()))?;
+            headers.insert(parsed, header_value(name, value)?);
+        }
+        let (content_type, body) = match (endpoint.format, self.message.content_type.as_str()) {
             (Format::Envelope, _) => ("application/json", self.envelope()),
             (Format::Raw, "") => ("application/octet-stream", self.message.body.clone()),
             (Format::Raw, content_type) => (content_type, self.message.body.clone()),
@@ -108,8 +79,27 @@ impl Attempt {
         Ok(request)
     }
 
+    /// Returns the path and headers that the message has for this queue. A publish has checked them, but the queue's
+    /// settings may have changed since, or the message may have come from another queue.
+    fn chosen(&self, endpoint: &Endpoint) -> Result<PushRequest<'_>, Unpushable> {
+        let Message { headers, content_type, .. } = &self.message;
+        let applies = push_headers_apply(headers, &self.handle.queue);
+        let chosen = if applies { PushRequest::parse(headers)? } else { PushRequest::default() };
+        let is_raw = endpoint.format == Format::Raw;
+        chosen.check(
+            PushRules { url: &endpoint.url, message_headers: &endpoint.message_headers, is_raw },
+            content_type,
+        )?;
+        Ok(chosen)
+    }
+
     fn envelope(&self) -> Bytes {
         let Attempt { handle, message, .. } = self;
+        // An HTTP header may be a credential, and endpoints often log or store the body.
+        let is_shown = |name: &str| match name {
+            PUSH_PATH_HEADER => push_headers_apply(&message.headers, &handle.queue),
+            name => !name.starts_with(PUSH_HEADER_PREFIX),
+        };
         let metadata = Metadata {
             namespace: &handle.namespace,
             queue: &handle.queue,
@@ -120,7 +110,7 @@ impl Attempt {
             group: &self.group,
             published_at_ms: self.published_at_ms,
             content_type: &message.content_type,
-            headers: message.headers.iter().collect(),
+            headers: message.headers.iter().filter(|(name, _)| is_shown(name)).collect(),
         };
         let mut json = serde_json::to_string(&metadata).expect("strings and numbers should serialize");
         // Encoding in place of the closing brace saves a copy of the body.
@@ -133,29 +123,14 @@ impl Attempt {
     }
 }
 
-/// Returns the trace context and the headers that the message asks for.
-fn custom_headers(message: &Message) -> Result<HeaderMap, Failure> {
+fn trace_context(message: &Message) -> HeaderMap {
     let mut headers = HeaderMap::with_capacity(8);
     for name in ["traceparent", "tracestate"] {
         if let Some(Ok(value)) = message.headers.get(name).map(|value| HeaderValue::from_str(value)) {
             headers.insert(name, value);
         }
     }
-    for (key, value) in &message.headers {
-        let Some(name) = key.strip_prefix(HEADER_PREFIX) else { continue };
-        let name = name.parse::<HeaderName>().ok().filter(|name| is_allowed(name.as_str())).ok_or_else(|| {
-            Failure::InvalidMessage(format!("{key:?} must name an unreserved header in letters, digits and hyphens"))
-        })?;
-        headers.insert(name, header_value(key, value)?);
-    }
-    Ok(headers)
-}
-
-fn is_allowed(name: &str) -> bool {
-    let mut remainders = RESERVED.iter().filter_map(|reserved| name.strip_prefix(*reserved));
-    // CGI and its successors cannot tell other punctuation from a hyphen.
-    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        && !remainders.any(|rest| rest.is_empty() || rest.starts_with('-'))
+    headers
 }
 
 fn header_value(name: &str, value: &str) -> Result<HeaderValue, Failure> {
@@ -163,36 +138,93 @@ fn header_value(name: &str, value: &str) -> Result<HeaderValue, Failure> {
         .map_err(|_| Failure::InvalidMessage(format!("`{name}` must not contain control characters")))
 }
 
+/// Masks the values of a request's headers and query in the text of its response. Error pages often quote the request,
+/// and this text is stored in the message's history and passed on with a dead letter.
+pub fn redact(endpoint: &Endpoint, message: &Message, text: &mut String) {
+    /// Masking shorter values would garble the text.
+    const SECRET_BYTES_MIN: usize = 5;
+    let of_message = message.headers.iter().filter(|(name, _)| name.starts_with(PUSH_HEADER_PREFIX));
+    let query = endpoint.url.split_once('?').map(|(_, query)| query);
+    let values = endpoint.headers.iter().chain(of_message).map(|(_, value)| value.as_str()).chain(query);
+    for secret in values.flat_map(|value| value.split([' ', '&', '=', ';'])).filter(|it| it.len() >= SECRET_BYTES_MIN) {
+        *text = text.replace(secret, &"*".repeat(secret.len()));
+        // The text may have been cut in the middle of the value.
+        let is_cut_at = |bytes: &usize| secret.get(..*bytes).is_some_and(|start| text.ends_with(start));
+        if let Some(bytes) = (SECRET_BYTES_MIN..=secret.len().min(text.len())).rev().find(is_cut_at) {
+            text.truncate(text.len() - bytes);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
-    fn request(format: Format, header: &str, value: &str) -> Result<Request<Bytes>, Failure> {
-        let mut message = Message { body: Bytes::from_static(b"\xff\0"), ..Message::default() };
-        message.headers.insert(header.to_owned(), value.to_owned());
-        let destination = Destination::parse("http://a/").unwrap();
-        Attempt { message, ..Attempt::default() }.request(&destination, format, &Signer::new(&[]))
+    fn endpoint(format: Format) -> Endpoint {
+        Endpoint {
+            url: "http://a/?key=in-the-query".into(),
+            concurrency: 1,
+            timeout: Duration::ZERO,
+            format,
+            keys: Vec::new(),
+            headers: [("authorization".into(), "Bearer of-the-queue".into())].into(),
+            message_headers: vec!["tenant".into()],
+            retry_after_max: Duration::ZERO,
+        }
+    }
+
+    fn request(format: Format, headers: &[(&str, &str)]) -> Result<Request<Bytes>, Failure> {
+        let headers = headers.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let message = Message { body: Bytes::from_static(b"\xff\0"), headers, ..Message::default() };
+        let handle = Handle { queue: "hooks".into(), ..Handle::default() };
+        let endpoint = endpoint(format);
+        let destination = Destination::parse(&endpoint.url).unwrap();
+        Attempt { handle, message, ..Attempt::default() }.request(&destination, &endpoint, &Signer::new(&[]))
     }
 
     #[test]
     fn a_binary_body_is_sent_as_json_or_unchanged() {
-        let envelope = request(Format::Envelope, "note", "\"").unwrap();
+        let envelope = request(Format::Envelope, &[("note", "\"")]).unwrap();
         let json: serde_json::Value = serde_json::from_slice(envelope.body()).unwrap();
         assert_eq!(json["body_base64"], "/wA=");
         assert_eq!(json["headers"]["note"], "\"");
-        let raw = request(Format::Raw, "note", "a").unwrap();
+        let raw = request(Format::Raw, &[("note", "a")]).unwrap();
         assert_eq!(raw.body().to_vec(), b"\xff\0");
         assert_eq!(raw.headers()[CONTENT_TYPE], "application/octet-stream");
         assert!(!raw.headers().contains_key("note"));
     }
 
     #[test]
-    fn a_message_cannot_set_the_signature_host_or_framing() {
-        let with = |name: &str, value: &str| request(Format::Raw, &format!("{HEADER_PREFIX}{name}"), value);
-        assert_eq!(with("Tenant", "a").unwrap().headers()["tenant"], "a");
-        assert!(with("tenant", "a\nb").is_err());
-        for name in ["Webhook-Signature", "webhook_id", "HOST", "content-length", "te", "x-forwarded-host", "", "a b"] {
-            assert!(matches!(with(name, "1"), Err(Failure::InvalidMessage(_))), "{name}");
+    fn a_request_has_the_queues_headers_and_the_listed_ones_but_its_envelope_has_neither() {
+        let sent = request(Format::Envelope, &[("dwell-push-header-Tenant", "private")]).unwrap();
+        assert_eq!(sent.headers()["tenant"], "private");
+        assert_eq!(sent.headers()["authorization"], "Bearer of-the-queue");
+        let body = String::from_utf8_lossy(sent.body());
+        assert!(!body.contains("private") && !body.contains("of-the-queue"), "{body}");
+        for name in ["Authorization", "Remote-User", "HOST", ""] {
+            let unlisted = request(Format::Raw, &[(&format!("{PUSH_HEADER_PREFIX}{name}"), "1")]);
+            assert!(matches!(unlisted, Err(Failure::InvalidMessage(_))), "{name}");
         }
+    }
+
+    #[test]
+    fn push_headers_for_another_queue_are_not_sent() {
+        for (queue, is_sent) in [("hooks", true), ("other", false)] {
+            let headers =
+                [("dwell-push-queue", queue), (PUSH_PATH_HEADER, "private"), ("dwell-push-header-tenant", "private")];
+            let sent = request(Format::Envelope, &headers).unwrap();
+            assert_eq!(sent.headers().contains_key("tenant"), is_sent);
+            assert_eq!(format!("{sent:?}").contains("private"), is_sent);
+        }
+    }
+
+    #[test]
+    fn a_response_that_quotes_a_credential_is_redacted() {
+        let mut text = "no /?key=in-the-query for t0ken and of-the-queue; got of-the".to_owned();
+        let headers = [("dwell-push-header-tenant".into(), "t0ken".into())].into();
+        redact(&endpoint(Format::Raw), &Message { headers, ..Message::default() }, &mut text);
+        assert_eq!(text, "no /?key=************ for ***** and ************; got ");
     }
 }

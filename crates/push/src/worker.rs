@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dwell_client::{Client, ConsumeOptions, Delivery, Error, FailureReport};
+use dwell_machine::hide_query;
 use dwell_pools::Payload;
 use http::Request;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -22,7 +23,7 @@ use crate::config::Endpoint;
 use crate::connection::HttpClient;
 use crate::error::Failure;
 use crate::metrics::Metrics;
-use crate::request::Attempt;
+use crate::request::{Attempt, redact};
 use crate::signature::Signer;
 
 /// The worker name in consumer lists and histories.
@@ -117,7 +118,11 @@ impl Worker {
         loop {
             sleep(URL_CHECK_INTERVAL).await;
             let described = Box::pin(self.client.describe_queue(queue.clone())).await;
-            if described.ok().and_then(|it| it.settings?.push).is_some_and(|push| push.url != self.endpoint.url) {
+            if described
+                .ok()
+                .and_then(|it| it.settings?.push)
+                .is_some_and(|push| push.url != hide_query(&self.endpoint.url))
+            {
                 return;
             }
         }
@@ -136,12 +141,15 @@ impl Worker {
         let (omitted_bytes, started) = (delivery.omitted_bytes as usize, Instant::now());
         let prepare = || self.prepare(&attempt, omitted_bytes);
         let mut may_be_running = false;
-        let result = tokio::select! {
+        let mut result = tokio::select! {
             biased;
             () = delivery.cancelled() => Err(Failure::Revoked),
             result = self.http.send(&mut slot.connection, &mut may_be_running, prepare) => result,
             () = self.replaced.cancelled() => Err(Failure::Replaced),
         };
+        if let Err(Failure::Status { excerpt, .. }) = &mut result {
+            redact(&self.endpoint, &attempt.message, excerpt);
+        }
         self.metrics.record(&result, started.elapsed());
         (delivery, slot, Outcome { result, may_be_running })
     }
@@ -194,7 +202,7 @@ impl Worker {
     }
 
     fn sign(&self, attempt: &Attempt) -> Result<Request<Bytes>, Failure> {
-        attempt.request(&self.http.destination, self.endpoint.format, &self.signer)
+        attempt.request(&self.http.destination, &self.endpoint, &self.signer)
     }
 }
 

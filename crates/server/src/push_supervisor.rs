@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::types::GroupId;
-use dwell_machine::{Machine, PushQueue, Suspension, WorkKind};
+use dwell_machine::{HIDDEN_QUERY, Machine, PushQueue, Suspension, WorkKind};
+use dwell_proto::v1;
 use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -119,7 +120,7 @@ impl Supervisor {
             broker: Arc::new(NodeBroker::acting_as(self.router.clone(), user(queue))),
             namespace: namespace.name().to_owned(),
             queue: queue.name.clone(),
-            settings: push_settings(&queue.settings),
+            settings: settings_with_credentials(queue),
             secrets: queue.secrets.iter().map(|secret| secret.key.clone()).collect(),
             stop: stop.clone(),
         };
@@ -168,4 +169,14 @@ async fn keep_pushing(pusher: Arc<dyn Pusher>, task: PushTask, problem: PushProb
 
 fn warn(task: &PushTask, reason: &str) {
     tracing::warn!(namespace = %task.namespace, queue = %task.queue, reason, "a queue is not being pushed");
+}
+
+/// Returns a queue's push settings with the write-only values that its requests need.
+fn settings_with_credentials(queue: &PushQueue) -> v1::PushSettings {
+    let mut settings = push_settings(&queue.settings);
+    settings.headers.clone_from(&queue.credentials.headers);
+    if let Some(start) = queue.settings.url.strip_suffix(HIDDEN_QUERY) {
+        settings.url = format!("{start}?{}", queue.credentials.query);
+    }
+    settings
 }

@@ -28,7 +28,7 @@ pub struct PushTask {
     pub namespace: String,
     /// The queue's name.
     pub queue: String,
-    /// The settings as the API reports them, with defaults and without the secret.
+    /// The settings with their defaults, the URL's query and the values of the headers, but without the secret.
     pub settings: v1::PushSettings,
     /// The decoded signing secrets, newest first.
     pub secrets: Vec<Vec<u8>>,

@@ -170,7 +170,7 @@ async fn contents(client: &Client, queue: &str) -> Result<String, Error> {
 }
 
 async fn set_paused(global: &GlobalArguments, queue: &str, paused: bool) -> anyhow::Result<()> {
-    let warnings = global.client()?.update_queue(queue, QueueSettings::default().paused(paused)).await?;
+    let warnings = global.client()?.update_queue(queue, QueueSettings::default().paused(paused)).await?.warnings;
     let text = format!("queue {queue}: {}", if paused { "paused" } else { "resumed" });
     output::print_declared(global.output, &text, json!({ "queue": queue, "paused": paused }), &warnings)
 }

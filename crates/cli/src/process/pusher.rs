@@ -42,7 +42,6 @@ impl Pusher for HttpPusher {
 fn endpoint(settings: PushSettings, keys: Vec<Vec<u8>>) -> Endpoint {
     let format = match settings.format() {
         PushFormat::Raw => Format::Raw,
-        PushFormat::Unspecified if keys.is_empty() => Format::Raw,
         PushFormat::Unspecified | PushFormat::Envelope => Format::Envelope,
     };
     Endpoint {
@@ -51,6 +50,8 @@ fn endpoint(settings: PushSettings, keys: Vec<Vec<u8>>) -> Endpoint {
         timeout: Duration::from_millis(settings.timeout_ms.unsigned_abs()),
         format,
         keys,
+        headers: settings.headers,
+        message_headers: settings.message_headers,
         retry_after_max: Duration::from_millis(settings.retry_after_max_ms.unsigned_abs()),
     }
 }

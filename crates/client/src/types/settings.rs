@@ -147,7 +147,8 @@ impl QueueSettings {
     }
 
     /// Makes the cluster post each ready message to a URL. Replaces all push settings, except that an empty `secret`
-    /// keeps the queue's. Requires read permission on the queue.
+    /// keeps the queue's. A queue without one gets a [generated secret](crate::Declared::push_secret). Requires read
+    /// permission on the queue.
     pub fn push(self, push: v1::PushSettings) -> QueueSettings {
         self.set("push", |values| values.push = Some(push))
     }

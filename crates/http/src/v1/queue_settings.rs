@@ -1,5 +1,7 @@
 //! The JSON form of queue settings, derived from the lists in [`dwell_proto::settings`].
 
+use std::collections::BTreeMap;
+
 use dwell_proto::settings::FIELDS;
 use dwell_proto::v1;
 use serde::{Deserialize, Serialize};
@@ -51,6 +53,8 @@ field!(i64 => Option<i64>, present, Option::unwrap_or_default);
 field!(u32 => Option<u32>, present, Option::unwrap_or_default);
 field!(u64 => Option<u64>, present, Option::unwrap_or_default);
 field!(String => Option<String>, present, Option::unwrap_or_default);
+field!(Vec<String> => Option<Vec<String>>, present, Option::unwrap_or_default);
+field!(BTreeMap<String, String> => Option<BTreeMap<String, String>>, present, Option::unwrap_or_default);
 field!(i64 => Duration, Duration, Duration::ms);
 field!(i64 => Option<Duration>, Duration::nonzero, |json| json.map_or(0, Duration::ms));
 

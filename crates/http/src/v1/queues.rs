@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::common::{Declared, Paging};
+use super::common::Paging;
 use super::queue_health::{QueueHealth, Rates};
 use super::queue_settings::QueueSettings;
 use crate::caller::Caller;
@@ -242,6 +242,19 @@ struct QueueDeclared {
     superseded: bool,
     /// Configuration problems, and the settings in which the queue differs from the declaration.
     warnings: Vec<String>,
+    /// The push signing secret, if this request generated one. It is never returned again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    push_secret: Option<String>,
+}
+
+/// The result of updating a queue.
+#[derive(Serialize, ToSchema)]
+struct QueueUpdated {
+    /// Configuration problems that can cause messages to be lost or retained.
+    warnings: Vec<String>,
+    /// The push signing secret, if this request generated one. It is never returned again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    push_secret: Option<String>,
 }
 
 /// Declare a queue
@@ -259,9 +272,10 @@ async fn declare_queue(
     Json(body): Json<QueueSettings>,
 ) -> Result<(StatusCode, Json<QueueDeclared>)> {
     let request = v1::DeclareQueueRequest { queue, settings: Some(body.into()), version, ..Default::default() };
-    let v1::DeclareQueueResponse { created, updated, superseded, warnings } = caller.write_idempotent(request).await?;
+    let v1::DeclareQueueResponse { created, updated, superseded, warnings, push_secret } =
+        caller.write_idempotent(request).await?;
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, Json(QueueDeclared { created, updated, superseded, warnings })))
+    Ok((status, Json(QueueDeclared { created, updated, superseded, warnings, push_secret: present(push_secret) })))
 }
 
 /// Update, pause or resume a queue
@@ -269,9 +283,9 @@ async fn declare_queue(
 /// Replaces only the settings that appear in the body. Null restores a setting's default.
 #[utoipa::path(
     patch, path = "/queues/{queue}", tag = "Queues", request_body = QueueSettings,
-    responses((status = 200, body = Declared))
+    responses((status = 200, body = QueueUpdated))
 )]
-async fn update_queue(caller: Caller, Path(queue): Path<String>, body: JsonBody) -> Result<Declared> {
+async fn update_queue(caller: Caller, Path(queue): Path<String>, body: JsonBody) -> Result<Json<QueueUpdated>> {
     let settings = body.parse::<QueueSettings>()?.into();
     let mut names: BTreeMap<String, IgnoredAny> = body.parse()?;
     if names.is_empty() {
@@ -280,7 +294,8 @@ async fn update_queue(caller: Caller, Path(queue): Path<String>, body: JsonBody)
     omit_unchanged_immutables(&caller, &queue, &settings, &mut names).await?;
     let fields = names.into_keys().map(super::queue_settings::proto_field).collect();
     let request = v1::UpdateQueueRequest { queue, settings: Some(settings), fields };
-    Ok(Declared { created: false, warnings: caller.write_idempotent(request).await?.warnings })
+    let v1::UpdateQueueResponse { warnings, push_secret } = caller.write_idempotent(request).await?;
+    Ok(Json(QueueUpdated { warnings, push_secret: present(push_secret) }))
 }
 
 /// Lets a client send back the settings that it has read. The broker rejects any update that names an immutable one.

@@ -1,5 +1,6 @@
 //! Handlers for publishes and transactions.
 
+mod pushable;
 pub(crate) mod route;
 pub(crate) mod accept;
 pub(crate) mod idempotence;

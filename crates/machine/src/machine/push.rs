@@ -1,7 +1,7 @@
 //! Lists the queues that the leader must push.
 
 use super::core::Machine;
-use crate::command::{Owner, PushSecret, PushSettings, Suspension};
+use crate::command::{EndpointCredentials, Owner, PushSecret, PushSettings, Suspension};
 
 /// A queue with push settings. No other view contains secrets, and this one must never reach a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,12 +18,20 @@ pub struct PushQueue {
     pub suspension: Option<Suspension>,
     /// The signing secrets, newest first.
     pub secrets: Vec<PushSecret>,
+    /// The query and the header values that `settings` omits.
+    pub credentials: EndpointCredentials,
 }
 
 impl Machine {
     /// Returns the queues that have push settings.
     pub fn push_queues(&self) -> Vec<PushQueue> {
         self.state.queues.pushed().iter().filter_map(|id| self.push_queue(*id)).collect()
+    }
+
+    /// Returns whether `secret` signs the push requests of `queue`.
+    pub fn signs_with(&self, queue: &str, secret: &PushSecret) -> bool {
+        let record = self.state.queues.find(queue).and_then(|queue| queue.push_record());
+        record.is_some_and(|record| record.secrets.contains(secret))
     }
 
     pub(super) fn push_queue(&self, id: u64) -> Option<PushQueue> {
@@ -36,6 +44,7 @@ impl Machine {
             owner: record.owner(),
             suspension: Suspension::from_stored(record.suspension),
             secrets: record.secrets.clone(),
+            credentials: record.credentials.clone().unwrap_or_default(),
         })
     }
 }

@@ -1,8 +1,8 @@
 //! The stored credentials of a push queue.
 
-use crate::command::{Owner, PushSecret, Suspension};
+use crate::command::{EndpointCredentials, Owner, PushSecret, Suspension};
 
-/// The user on whose behalf a queue is pushed, and the secrets that sign its requests.
+/// The user on whose behalf a queue is pushed, and the secrets that sign and authenticate its requests.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct PushRecord {
     /// The user who set the URL, or empty if authentication was disabled.
@@ -17,6 +17,9 @@ pub(crate) struct PushRecord {
     /// The reason why the queue must not be pushed for its owner.
     #[prost(enumeration = "Suspension", optional, tag = "4")]
     pub suspension: Option<i32>,
+    /// The values that were given for the current URL.
+    #[prost(message, optional, tag = "5")]
+    pub credentials: Option<EndpointCredentials>,
 }
 
 impl PushRecord {

@@ -17,7 +17,7 @@ use super::clock::Clock;
 use super::lease_table::LeaseTable;
 use super::timers::Timers;
 use super::user_quotas::Account;
-use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
+use crate::command::{Content, HistorySettings, Overflow, PUSH_QUEUE_HEADER, QueueSettings, has_push_headers};
 use crate::record::{
     AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueKind, QueueRecord,
     ThrottleRecord, Ticket, Totals,
@@ -296,6 +296,14 @@ impl Queue {
 
     pub fn push_record(&self) -> Option<&PushRecord> {
         self.push.as_deref()
+    }
+
+    /// Marks the push headers of a message that leaves this queue, so that they reach no other queue's URL. They are
+    /// kept, because a retry may bring the message back.
+    pub fn confine_push_headers(&self, content: &mut Content) {
+        if self.push.is_some() && has_push_headers(&content.headers) {
+            content.headers.entry(PUSH_QUEUE_HEADER.to_owned()).or_insert_with(|| self.name.clone());
+        }
     }
 
     pub fn policies(&self) -> Option<&AppliedPolicies> {

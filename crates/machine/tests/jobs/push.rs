@@ -1,4 +1,4 @@
-//! The owner, the secrets and the concurrency of a push queue.
+//! The owner, the credentials, the accepted messages and the concurrency of a push queue.
 
 use dwell_machine::*;
 
@@ -7,6 +7,14 @@ use super::fixture::*;
 fn pushing(url: &str, secret: Option<&str>, keep_previous_secret: bool) -> QueueSettings {
     let secret = secret.map(|text| PushSecret { key: text.into() });
     let push = PushSettings { url: url.into(), secret, keep_previous_secret, ..Default::default() };
+    QueueSettings { push: Some(Box::new(push)), ..Default::default() }
+}
+
+fn to(url: &str) -> PushSettings {
+    PushSettings { url: url.into(), ..Default::default() }
+}
+
+fn with_push(push: PushSettings) -> QueueSettings {
     QueueSettings { push: Some(Box::new(push)), ..Default::default() }
 }
 
@@ -37,7 +45,7 @@ fn secrets_rotate_without_the_old_one_and_survive_other_changes() {
     let mut node = Node::new(pushing("u", Some("A"), false));
     for (command, expected) in [
         (declare(0, pushing("u", None, false)), "A"),
-        (declare(0, pushing("u", Some("X"), false)), "A"),
+        (declare(0, pushing("u", Some("A"), false)), "A"),
         (declare(1, pushing("v", None, false)), "A"),
         (declare(0, pushing("v", Some("X"), false)), "A"),
         (update("push", pushing("v", Some("B"), true)), "BA"),
@@ -63,17 +71,158 @@ fn secrets_rotate_without_the_old_one_and_survive_other_changes() {
 }
 
 #[test]
-fn replies_and_views_do_not_depend_on_the_secret() {
-    let guess = |url| pushing(url, Some("guess"), true);
-    let observe = |secret| {
-        let mut node = Node::new(pushing("u", Some(secret), true));
-        let declarations = [(0, "u"), (0, "v"), (1, "u"), (0, "v")].map(|(version, url)| declare(version, guess(url)));
-        let replies = node.machine.apply(&mut node.store, 0, declarations.into()).unwrap().replies;
-        assert_eq!(node.view().settings.push.unwrap().secret, None);
-        format!("{replies:?} {:?}", node.view())
+fn a_redeclaration_must_have_a_current_secret_or_none() {
+    let mut node = Node::new(pushing("u", Some("private-A"), false));
+    node.update("push", pushing("u", Some("private-B"), true));
+    for secret in [None, Some("private-A"), Some("private-B")] {
+        assert_eq!(node.apply(declare(0, pushing("u", secret, false))), Reply::QueueDeclared { created: false });
+    }
+    let guess =
+        DeclareQueue { queue: QUEUE.into(), settings: pushing("u", Some("private-C"), false), ..Default::default() };
+    let refusal = node.refusal(Command::DeclareQueue(guess.clone()));
+    assert!(matches!(refusal, Refusal::QueueDiffers { field: "push.secret", .. }), "{refusal}");
+    assert!(!format!("{refusal:?} {:?}", node.view()).contains("private"));
+    assert_eq!(format!("{:?}", guess.settings), format!("{:?}", pushing("u", Some("other"), false)));
+
+    let forbidden = DeclareQueue { forbidden: vec![DeclareAction::Push.into()], ..guess };
+    assert_eq!(node.apply(Command::DeclareQueue(forbidden)), Reply::DeclarationForbidden(DeclareAction::Push));
+}
+
+#[test]
+fn the_default_secret_applies_only_to_a_signed_queue_without_one() {
+    let offering = |key: &str, unsigned| {
+        with_push(PushSettings { default_secret: Some(PushSecret { key: key.into() }), unsigned, ..to("u") })
     };
-    assert_eq!(observe("guess"), observe("other"));
-    assert_eq!(format!("{:?}", guess("u")), format!("{:?}", pushing("u", Some("other"), true)));
+    let mut node = Node::new(offering("A", false));
+    for (command, expected) in [
+        (declare(0, offering("B", false)), "A"),
+        (declare(1, offering("C", false)), "A"),
+        (update("push", offering("D", false)), "A"),
+        (update("push", offering("E", true)), ""),
+        (declare(2, offering("F", false)), ""),
+        (update("push", offering("G", false)), "G"),
+    ] {
+        node.apply(command.clone());
+        assert_eq!(secrets(&node), expected, "{command:?}");
+    }
+}
+
+/// Returns settings with the header `key`. An empty `query` or `key` is not given.
+fn authenticated(url: &str, query: &str, key: &str) -> QueueSettings {
+    let headers = (!key.is_empty()).then(|| ("key".to_owned(), key.to_owned())).into_iter().collect();
+    let credentials = EndpointCredentials { query: query.into(), headers }.if_any();
+    with_push(PushSettings { headers: vec!["key".into()], credentials, ..to(url) })
+}
+
+fn endpoint(node: &Node) -> String {
+    let PushQueue { settings, credentials, .. } = node.machine.push_queues().remove(0);
+    format!("{} {} {}", settings.url, credentials.query, credentials.headers.into_values().collect::<String>())
+}
+
+#[test]
+fn credentials_stay_with_the_url_for_which_they_were_given() {
+    let mut node = Node::new(authenticated("u?...", "Q", "K"));
+    for (command, expected) in [
+        (declare(0, authenticated("u?...", "Q", "K")), "u?... Q K"),
+        (update("push", authenticated("u?...", "", "")), "u?... Q K"),
+        (update("paused", QueueSettings::default()), "u?... Q K"),
+        (update("push", authenticated("u?...", "Q", "L")), "u?... Q L"),
+        (update("push", authenticated("v?...", "R", "M")), "v?... R M"),
+        // Neither declaration replaces the URL of the update, so their credentials do not apply.
+        (declare(1, authenticated("u?...", "Q", "K")), "v?... R M"),
+        (declare(1, authenticated("u?...", "Q", "K")), "v?... R M"),
+        (update("push", with_push(to("v"))), "v  "),
+    ] {
+        node.apply(command.clone());
+        node.reopen();
+        assert_eq!(endpoint(&node), expected, "{command:?}");
+    }
+
+    let mut node = Node::new(authenticated("u?...", "private-Q", "private-K"));
+    let no_value = Refusal::PushHeaderMissing { name: "key".into() };
+    for (settings, expected) in [
+        (authenticated("v", "", ""), &no_value),
+        (authenticated("u?...", "other", ""), &no_value),
+        (authenticated("v?...", "", "K"), &Refusal::PushQueryMissing),
+    ] {
+        assert_eq!(node.refusal(update("push", settings)), *expected);
+    }
+    assert_eq!(node.refusal(declare(1, authenticated("v", "", ""))), no_value);
+    for settings in [authenticated("u?...", "other", ""), authenticated("u?...", "", "other")] {
+        let refusal = node.refusal(declare(0, settings));
+        assert!(matches!(refusal, Refusal::QueueDiffers { .. }), "{refusal}");
+        assert!(!format!("{refusal:?} {:?} {:?}", node.view(), node.machine.push_queues()).contains("private"));
+    }
+}
+
+fn with_header(mut message: PublishMessage, name: &str, value: &str) -> PublishMessage {
+    message.content.headers.insert(name.into(), value.into());
+    message
+}
+
+#[test]
+fn a_message_that_cannot_be_pushed_is_refused_on_every_route() {
+    let mut node = Node::new(with_push(to("u")));
+    for (exchange, routes_when_due) in [("now", false), ("later", true)] {
+        let declare = DeclareExchange { exchange: exchange.into(), routes_when_due, ..Default::default() };
+        node.apply(Command::DeclareExchange(declare));
+        let binding = Binding {
+            exchange: exchange.into(),
+            destination: QUEUE.into(),
+            routing_key: QUEUE.into(),
+            ..Default::default()
+        };
+        node.apply(Command::Bind(binding));
+    }
+    for exchange in ["", "now", "later"] {
+        let message = PublishMessage { exchange: exchange.into(), delay_ms: 1000, ..job("a") };
+        let publish = |message| Publish { messages: vec![job("b"), message], producer: None };
+        for (name, value) in [(PUSH_PATH_HEADER, "%2e%2e"), ("dwell-push-header-cookie", "a")] {
+            let invalid = with_header(message.clone(), name, value);
+            let recurrence = Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms: 1000, anchor_ms: 0 })) };
+            let definition = ScheduleDefinition { message: invalid.clone(), recurrence, ..Default::default() };
+            for command in [
+                Command::Publish(publish(invalid.clone())),
+                Command::Transact(Transact { acks: Vec::new(), publish: publish(invalid.clone()) }),
+                Command::DeclareSchedule(Box::new(DeclareSchedule {
+                    schedule: "s".into(),
+                    definition,
+                    ..Default::default()
+                })),
+            ] {
+                assert!(matches!(node.refusal(command), Refusal::Unpushable { .. }), "{exchange} {name}");
+            }
+            node.publish([with_header(invalid, PUSH_QUEUE_HEADER, "other")]);
+        }
+        node.publish([with_header(message, PUSH_PATH_HEADER, "a%20b")]);
+    }
+    assert_eq!(node.view().counts.ready, 0);
+}
+
+#[test]
+fn push_headers_are_confined_to_the_first_push_queue_that_a_message_leaves() {
+    for is_moved in [false, true] {
+        let mut node = Node::plain();
+        for (queue, url, next) in
+            [("staging", None, "hooks"), ("hooks", Some("u"), "alerts"), ("alerts", Some("v"), QUEUE)]
+        {
+            let push = url.map(|url| Box::new(to(url)));
+            let message_ttl_ms = if is_moved { 0 } else { 10 };
+            node.apply(super::fixture::declare(queue, QueueSettings { push, message_ttl_ms, ..dead_letters_to(next) }));
+        }
+        let message = PublishMessage { routing_key: "staging".into(), ..job("a") };
+        node.publish([with_header(message, PUSH_PATH_HEADER, "b")]);
+        if is_moved {
+            for (from, to) in [("staging", "hooks"), ("hooks", "alerts"), ("alerts", QUEUE)] {
+                node.bulk(move_all(from, to));
+            }
+        }
+        node.run_until(node.machine.now_ms() + 1000);
+        node.receive(1);
+        let message = read_message(&node.store, node.view().id, node.runs[0].lease.sequence).unwrap().unwrap();
+        let headers = &message.content.headers;
+        assert_eq!((&*headers[PUSH_QUEUE_HEADER], &*headers[PUSH_PATH_HEADER]), ("hooks", "b"));
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use dwell_machine::hide_query;
 use dwell_machine::limits::MUTATE_HANDLES_MAX;
 use dwell_proto::FILE_DESCRIPTOR_SET;
 use prost::Name;
@@ -18,9 +19,14 @@ const TEXT_BYTES_MAX: usize = 1024;
 const COLLECTION_BYTES_MAX: usize = 2048;
 /// A string whose field name contains one of these words is never logged.
 const SECRET_WORDS: [&str; 4] = ["password", "secret", "token", "digest"];
-/// Fields that are never logged either. A worker's error often quotes the body, and a token settles a lease.
-const PRIVATE_FIELDS: [&str; 3] =
-    ["dwell.v1.NackRequest.error", "dwell.v1.NackRequest.stack_trace", "dwell.v1.Lease.token"];
+/// Fields that are never logged either. A worker's error often quotes the body, a token settles a lease, and push
+/// headers are credentials.
+const PRIVATE_FIELDS: [&str; 4] = [
+    "dwell.v1.NackRequest.error",
+    "dwell.v1.NackRequest.stack_trace",
+    "dwell.v1.Lease.token",
+    "dwell.v1.PushSettings.headers",
+];
 const REDACTED: &str = "(redacted)";
 
 static SCHEMA: LazyLock<DescriptorPool> =
@@ -54,6 +60,7 @@ fn value(field: &FieldDescriptor, content: &Field) -> Value {
         Field::Map(_) if field.parent_message().full_name() == "dwell.v1.Message" => json!(REDACTED),
         Field::String(_) if SECRET_WORDS.iter().any(|word| field.name().contains(word)) => json!(REDACTED),
         Field::String(it) if field.name() == "url" && has_credentials(it) => json!(REDACTED),
+        Field::String(it) if field.name() == "url" => json!(text(&hide_query(it))),
         Field::String(it) => json!(text(it)),
         Field::Bool(it) => json!(it),
         Field::I32(it) => json!(it),
@@ -119,10 +126,17 @@ mod tests {
             "user": "ada", "password": REDACTED, "rabbitmq_password_hash": REDACTED, "administrator": true,
         });
         assert_eq!(of(&request), expected);
-        let push = v1::PushSettings { secret: "private".into(), ..Default::default() };
-        assert_eq!(of(&push), json!({ "secret": REDACTED }));
-        assert!(!format!("{push:?}").contains("private"));
-        for (url, logged) in [("https://ada:private@host/", REDACTED), ("https://host?@", "https://host?@")] {
+        let push = v1::PushSettings {
+            url: "https://host/?private".into(),
+            secret: "private".into(),
+            headers: [("authorization".into(), "private".into())].into(),
+            ..Default::default()
+        };
+        assert_eq!(of(&push), json!({ "url": "https://host/?...", "secret": REDACTED, "headers": REDACTED }));
+        let declared = v1::DeclareQueueResponse { push_secret: "private".into(), ..Default::default() };
+        let updated = v1::UpdateQueueResponse { push_secret: "private".into(), ..Default::default() };
+        assert!(!format!("{push:?} {declared:?} {updated:?} {} {}", of(&declared), of(&updated)).contains("private"));
+        for (url, logged) in [("https://ada:private@host/", REDACTED), ("https://host?@", "https://host?...")] {
             assert_eq!(of(&v1::PushSettings { url: url.into(), ..Default::default() }), json!({ "url": logged }));
         }
         let headers = [("card".into(), "private".into())].into();

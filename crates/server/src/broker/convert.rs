@@ -9,7 +9,10 @@ pub fn signed(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// Returns the API form of push settings, which never has the secret.
+/// The text that precedes the base64 key in the API form of a signing secret.
+pub const SECRET_PREFIX: &str = "whsec_";
+
+/// Returns the API form of push settings, which never has a write-only value.
 pub fn push_settings(push: &dwell_machine::PushSettings) -> v1::PushSettings {
     v1::PushSettings {
         url: push.url.clone(),
@@ -20,6 +23,9 @@ pub fn push_settings(push: &dwell_machine::PushSettings) -> v1::PushSettings {
         secret: String::new(),
         keep_previous_secret: push.keep_previous_secret,
         take_ownership: false,
+        unsigned: push.unsigned,
+        headers: push.headers.iter().map(|name| (name.clone(), String::new())).collect(),
+        message_headers: push.message_headers.clone(),
     }
 }
 

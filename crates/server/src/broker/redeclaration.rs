@@ -59,10 +59,12 @@ pub fn forbidden(
     if declare.settings.push.is_some() {
         needs.push((DeclareAction::Create, Requirement::Read(&declare.queue)));
     }
+    if declare.settings.push.is_some() || declare.version > 0 {
+        needs.push((DeclareAction::Push, Requirement::Read(&declare.queue)));
+    }
     if declare.version > 0 {
         // A reply queue can be declared without configure permission.
         needs.push((DeclareAction::Update, Requirement::Configure(&declare.queue)));
-        needs.push((DeclareAction::Push, Requirement::Read(&declare.queue)));
         needs.push((DeclareAction::Divert, Requirement::Read(&declare.queue)));
         if let Some(to) = &declare.settings.dead_letter {
             needs.push((DeclareAction::Divert, Requirement::to_divert(&to.exchange, to.routing_key())));

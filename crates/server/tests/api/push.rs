@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use dwell_api::Operation;
 use dwell_proto::v1;
 use dwell_server::{PushError, PushTask, Pusher};
@@ -123,6 +125,47 @@ async fn only_the_leader_pushes_and_it_follows_the_settings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_server_generates_a_secret_once_and_only_the_pusher_gets_the_credentials() {
+    let (pusher, mut tasks) = fake();
+    let (_cluster, addresses) = start_with(Some(&pusher), |config| config);
+    let mut client = connect(follower(&addresses, None).await);
+    let url = "http://allowed/?key=private";
+    let declare = |secret: &str| {
+        let mut request = declare(0, url, secret);
+        let push = request.settings.as_mut().unwrap().push.as_mut().unwrap();
+        push.headers.insert("Authorization".into(), "private".into());
+        request
+    };
+    let secret = client.queues.declare_queue(declare("")).await.unwrap().into_inner().push_secret;
+    let task = started(&mut tasks).await;
+    assert_eq!(secret, format!("whsec_{}", BASE64_STANDARD.encode(&task.secrets[0])));
+    assert_eq!(task.settings.format(), v1::PushFormat::Envelope);
+    assert_eq!((&*task.settings.url, &*task.settings.headers["authorization"]), (url, "private"));
+    for same in ["", &secret] {
+        let response = client.queues.declare_queue(declare(same)).await.unwrap().into_inner();
+        assert_eq!(response, v1::DeclareQueueResponse::default());
+    }
+    assert_eq!(client.queues.declare_queue(declare(SECRET)).await.unwrap_err().code(), Code::AlreadyExists);
+
+    let queue = client.describe("q").await;
+    assert!(!String::from_utf8_lossy(&queue.encode_to_vec()).contains("private"));
+    let shown = queue.settings.unwrap().push.unwrap();
+    let send_back = |push| v1::UpdateQueueRequest {
+        settings: Some(v1::QueueSettings { push: Some(push), ..Default::default() }),
+        ..update(URL)
+    };
+    let redirect = send_back(v1::PushSettings { url: "http://allowed/eve".into(), ..shown.clone() });
+    assert_eq!(client.queues.update_queue(redirect).await.unwrap_err().code(), Code::InvalidArgument);
+    for unsigned in [true, false] {
+        let request = send_back(v1::PushSettings { unsigned, ..shown.clone() });
+        let response = client.queues.update_queue(request).await.unwrap().into_inner();
+        let next = started(&mut tasks).await;
+        assert_eq!((response.push_secret.is_empty(), next.secrets.is_empty()), (unsigned, unsigned));
+        assert_eq!(next.settings, v1::PushSettings { unsigned, ..task.settings.clone() });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn push_needs_read_permission_to_be_changed_and_to_keep_running() {
     let (directory, (pusher, mut tasks)) = (tempfile::tempdir().unwrap(), fake());
     let (_cluster, address) = nodes_with(Some(&pusher), directory.path()).await;
@@ -137,7 +180,8 @@ async fn push_needs_read_permission_to_be_changed_and_to_keep_running() {
         assert_eq!(send(&eve, declare(1, url, "")).await, Err(Code::PermissionDenied));
     }
     assert_eq!(send(&eve, declare(1, URL, SECRET)).await, Err(Code::PermissionDenied));
-    assert_eq!(send(&eve, declare(0, URL, SECRET)).await.unwrap().warnings.len(), 1);
+    assert_eq!(send(&eve, declare(0, URL, SECRET)).await, Err(Code::PermissionDenied));
+    assert_eq!(send(&eve, declare(0, URL, "")).await, Ok(v1::DeclareQueueResponse::default()));
 
     let task = started(&mut tasks).await;
     let publish = v1::PublishRequest { messages: vec![message("q", "job"); 2], ..Default::default() };

@@ -203,22 +203,52 @@ async fn a_new_url_takes_over_hung_requests_without_using_an_attempt() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `push` feature: `make test-cluster`"]
-async fn a_schedule_adds_a_path_and_headers_and_an_invalid_path_fails_for_good() {
+async fn a_schedule_adds_a_path_and_headers_and_an_invalid_path_is_refused() {
     let (_cluster, client, mut endpoint) = start(1).await;
-    client.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
-    client.publish_one(PublishMessage::new("hooks", "").header("dwell-push-path", "..")).await.unwrap();
-    until_settled(&client, "hooks", 1).await;
+    let push = PushSettings { message_headers: vec!["tenant".into()], ..endpoint.settings() };
+    client.declare_queue("hooks", pushing(push)).await.unwrap();
+    let refused = client.publish_one(PublishMessage::new("hooks", "").header("dwell-push-path", "..")).await;
+    assert!(matches!(refused, Err(dwell_client::Error::InvalidArgument(_))), "{refused:?}");
 
     let message = PublishMessage::new("hooks", "")
-        .header("dwell-push-path", "report?a=1")
+        .header("dwell-push-path", "a%20report?a=1")
         .header("dwell-push-header-tenant", "b");
     client
         .declare_schedule("report", ScheduleDefinition::every(Duration::from_secs(1)).message(message))
         .await
         .unwrap();
     let call = endpoint.next().await;
-    assert_eq!(call.head.uri, "/hooks/report?a=1");
+    assert_eq!(call.head.uri, "/hooks/a%20report?a=1");
     assert_eq!((call.header("tenant"), call.header("content-length")), ("b", "0"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn credentials_reach_only_their_own_url_and_survive_a_dead_letter_queue() {
+    let (cluster, client, mut hooks) = start(1).await;
+    let mut alerts = Endpoint::start().await;
+    let listing = |url| PushSettings { url, message_headers: vec!["token".into()], ..Default::default() };
+    let headers = [("Authorization".into(), "Bearer private-1".into())].into();
+    let push = PushSettings { headers, ..listing(format!("{}?key=private-2", hooks.url)) };
+    client.declare_queue("alerts", pushing(listing(alerts.url.clone())).attempts_max(1)).await.unwrap();
+    client.declare_queue("hooks", pushing(push).attempts_max(1).dead_letter_queue("alerts")).await.unwrap();
+    let message = PublishMessage::new("hooks", "").header("dwell-push-path", "private-3");
+    client.publish_one(message.header("dwell-push-header-token", "private-4")).await.unwrap();
+    let check = |call: &Call| {
+        assert_eq!(call.head.uri, "/hooks/private-3?key=private-2");
+        assert_eq!((call.header("authorization"), call.header("token")), ("Bearer private-1", "private-4"));
+    };
+    let call = hooks.next().await;
+    check(&call);
+    call.answer((StatusCode::UNAUTHORIZED, "unknown key private-1"));
+
+    let alert = alerts.next().await;
+    let received = format!("{:?} {:?}", alert.head, alert.body);
+    assert!(received.contains("unknown key") && !received.contains("private"), "{received}");
+    alert.answer(StatusCode::INTERNAL_SERVER_ERROR);
+    until_settled(&client, "alerts", 1).await;
+    Shell { servers: cluster.client_addresses() }.run_ok("move alerts --to-queue hooks --state failed").await;
+    check(&hooks.next().await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,9 @@ use super::push::PushAction;
 use super::settings::SettingsArguments;
 use crate::output::{self, OutputFormat};
 
+const SECRET_NOT_SHOWN: &str =
+    "signing secret: not shown again; if you lack it, use `dwell queue update --push-rotate-secret`";
+
 pub async fn declare(
     client: &Client,
     format: OutputFormat,
@@ -16,11 +19,7 @@ pub async fn declare(
     arguments: &SettingsArguments,
 ) -> anyhow::Result<()> {
     let settings = arguments.settings(&DeclaredQueueSettings::default())?.version(version);
-    let already_pushes = arguments.push.needs_current(&PushAction::default()) && pushes(client, queue).await?;
-    let (settings, secret) = arguments.push.declare(settings, already_pushes)?;
-    let result = client.declare_queue(queue, settings).await;
-    let declared = result.inspect_err(|error| print_unconfirmed(format, error, secret.as_deref()))?;
-    let secret = secret.filter(|_| declared.created || declared.updated);
+    let declared = client.declare_queue(queue, arguments.push.declare(settings)?).await?;
     let state = if declared.created {
         "created"
     } else if declared.updated {
@@ -36,7 +35,12 @@ pub async fn declare(
         "updated": declared.updated,
         "superseded": declared.superseded,
     });
-    print(format, format!("queue {queue}: {state}"), value, secret, &declared.warnings)
+    let mut text = format!("queue {queue}: {state}");
+    // The call that generated the secret may have been an attempt whose response was lost.
+    if declared.push_secret.is_none() && arguments.push.expects_secret() {
+        text = format!("{text}\n{SECRET_NOT_SHOWN}");
+    }
+    print(format, text, value, declared.push_secret, &declared.warnings)
 }
 
 pub async fn update(
@@ -48,13 +52,19 @@ pub async fn update(
 ) -> anyhow::Result<()> {
     let is_partial = arguments.is_partial() || arguments.push.needs_current(action);
     let current = if is_partial { declared_settings(client, queue).await? } else { Default::default() };
+    let enables_push = current.push.is_none() && arguments.push.expects_secret();
     let (settings, secret) = arguments.push.update(arguments.settings(&current)?, action, current.push)?;
     if settings.is_empty() {
         bail!("no settings specified; see `dwell queue update --help`");
     }
     let result = client.update_queue(queue, settings).await;
-    let warnings = result.inspect_err(|error| print_unconfirmed(format, error, secret.as_deref()))?;
-    print(format, format!("queue {queue}: updated"), json!({ "queue": queue, "updated": true }), secret, &warnings)
+    let updated = result.inspect_err(|error| print_unconfirmed(format, error, secret.as_deref()))?;
+    let secret = secret.or(updated.push_secret);
+    let mut text = format!("queue {queue}: updated");
+    if secret.is_none() && enables_push {
+        text = format!("{text}\n{SECRET_NOT_SHOWN}");
+    }
+    print(format, text, json!({ "queue": queue, "updated": true }), secret, &updated.warnings)
 }
 
 fn print(
@@ -77,14 +87,6 @@ fn print_unconfirmed(format: OutputFormat, error: &Error, secret: Option<&str>) 
         let text = format!("signing secret, if the change was applied: {secret}");
         // `error` is the more important one to report.
         output::print(format, text, json!({ "push_secret": secret })).ok();
-    }
-}
-
-/// Returns whether the queue exists and has a push URL.
-async fn pushes(client: &Client, name: &str) -> Result<bool, Error> {
-    match client.describe_queue(name).await {
-        Err(Error::NotFound(_)) => Ok(false),
-        queue => Ok(queue?.settings.is_some_and(|settings| settings.push.is_some())),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Command-line options for HTTP push and its signing secrets.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ pub struct PushArguments {
     /// Time limit of each push request [server default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     push_timeout: Option<Duration>,
-    /// Format of the request body [default: envelope]
+    /// Format of the request body [server default: envelope]
     #[arg(long, value_name = "FORMAT", value_parser = one_of::<PushFormat>())]
     push_format: Option<PushFormat>,
     /// Longest delay that a Retry-After header can request [server default: 1h]
@@ -32,6 +33,16 @@ pub struct PushArguments {
     /// Sign with the secret (whsec_...) in this file instead of a generated one
     #[arg(long, value_name = "FILE")]
     push_secret_file: Option<PathBuf>,
+    /// Send push requests without a signature
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    push_unsigned: Option<bool>,
+    /// Send the HTTP headers in this file, one `NAME: VALUE` per line; the values cannot be read back
+    #[arg(long, value_name = "FILE")]
+    push_headers_file: Option<PathBuf>,
+    /// HTTP headers that messages may set, separated by commas [server default: none]
+    #[arg(long, value_name = "NAMES")]
+    push_message_headers: Option<String>,
 }
 
 /// The options that apply only to an existing push queue.
@@ -49,7 +60,8 @@ pub struct PushAction {
     no_push: bool,
 }
 
-/// Queue settings, and the secret in them if it was generated. The server never returns that secret.
+/// Queue settings, and the new secret of a rotation. The server generates only a queue's first secret, because a retried
+/// rotation must repeat the same one.
 pub type WithSecret = (QueueSettings, Option<String>);
 
 impl PushArguments {
@@ -58,13 +70,14 @@ impl PushArguments {
         *self != Self::default() || action.push_rotate_secret || action.push_end_rotation
     }
 
-    /// Adds the options to a declaration. A queue that already pushes gets no generated secret, because a higher
-    /// version would replace the one that its endpoint knows.
-    pub fn declare(&self, settings: QueueSettings, already_pushes: bool) -> anyhow::Result<WithSecret> {
-        if *self == Self::default() {
-            return Ok((settings, None));
-        }
-        Ok(add(settings, self.merge(None)?, !already_pushes))
+    /// Returns `true` if the options set a URL, and leave its signing secret to the server.
+    pub fn expects_secret(&self) -> bool {
+        self.push_url.is_some() && self.push_secret_file.is_none() && self.push_unsigned != Some(true)
+    }
+
+    /// Adds the options to a declaration.
+    pub fn declare(&self, settings: QueueSettings) -> anyhow::Result<QueueSettings> {
+        Ok(if *self == Self::default() { settings } else { settings.push(self.merge(None)?) })
     }
 
     /// Adds the options to an update. Omitted ones are taken from `current`.
@@ -77,16 +90,21 @@ impl PushArguments {
         if !self.needs_current(action) {
             return Ok((if action.no_push { settings.without_push() } else { settings }, None));
         }
-        let needs_secret = current.is_none() || action.push_rotate_secret;
         let mut push = self.merge(current)?;
+        let mut generated = None;
         if action.push_rotate_secret {
             // A third secret would displace the first, which may be the only one that the endpoint knows.
             ensure!(!push.keep_previous_secret, "a rotation is in progress; end it with --push-end-rotation first");
+            ensure!(!push.unsigned, "the queue has no secret to rotate; get one with --push-unsigned=false");
             push.keep_previous_secret = true;
-        } else if action.push_end_rotation || !push.secret.is_empty() {
+            if push.secret.is_empty() {
+                push.secret = format!("whsec_{}", STANDARD.encode(rand::random::<[u8; 32]>()));
+                generated = Some(push.secret.clone());
+            }
+        } else if action.push_end_rotation || push.unsigned || !push.secret.is_empty() {
             push.keep_previous_secret = false;
         }
-        Ok(add(settings, push, needs_secret))
+        Ok((settings.push(push), generated))
     }
 
     fn merge(&self, current: Option<PushSettings>) -> anyhow::Result<PushSettings> {
@@ -104,17 +122,29 @@ impl PushArguments {
             secret: self.push_secret_file.as_deref().map(read_secret).transpose()?.unwrap_or_default(),
             keep_previous_secret: current.keep_previous_secret,
             take_ownership: self.push_url.is_some(),
+            unsigned: self.push_unsigned.unwrap_or(current.unsigned && self.push_secret_file.is_none()),
+            headers: self.push_headers_file.as_deref().map(read_headers).transpose()?.unwrap_or(current.headers),
+            message_headers: self.push_message_headers.as_deref().map_or(current.message_headers, split_names),
         })
     }
 }
 
-fn add(settings: QueueSettings, mut push: PushSettings, needs_secret: bool) -> WithSecret {
-    let mut generated = None;
-    if needs_secret && push.secret.is_empty() {
-        push.secret = format!("whsec_{}", STANDARD.encode(rand::random::<[u8; 32]>()));
-        generated = Some(push.secret.clone());
+fn split_names(names: &str) -> Vec<String> {
+    names.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+}
+
+/// Reads headers from a file, which keeps their values out of the process list and the shell's history.
+fn read_headers(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let mut headers = BTreeMap::new();
+    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+        let place = format!("line {number} of {}", path.display());
+        // The API would take an empty value to mean the current one.
+        let header = line.split_once(':').filter(|(_, value)| !value.trim().is_empty());
+        let (name, value) = header.with_context(|| format!("{place} must have the form `NAME: VALUE`"))?;
+        ensure!(headers.insert(name.trim().to_owned(), value.trim().to_owned()).is_none(), "{place} repeats a header");
     }
-    (settings.push(push), generated)
+    Ok(headers)
 }
 
 fn read_secret(path: &Path) -> anyhow::Result<String> {
@@ -150,11 +180,23 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_generated_only_when_push_is_enabled() {
-        let arguments = PushArguments { push_url: Some("https://a/".into()), ..Default::default() };
-        assert!(arguments.declare(QueueSettings::default(), false).unwrap().1.is_some());
-        assert!(arguments.declare(QueueSettings::default(), true).unwrap().1.is_none());
-        assert!(update("--push-url https://b/", None).unwrap().1.is_some());
+    fn a_headers_file_replaces_all_headers_and_other_options_keep_them() {
+        let with =
+            |name: &str, value: &str| PushSettings { headers: [(name.into(), value.into())].into(), ..pushing(false) };
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let line = format!("--push-headers-file {}", file.path().display());
+        assert_eq!(update(&line, Some(with("old", ""))).unwrap().0, Some(pushing(false)));
+        std::fs::write(file.path(), "Authorization: Basic a:b\r\n\n").unwrap();
+        assert_eq!(update(&line, Some(with("old", ""))).unwrap().0, Some(with("Authorization", "Basic a:b")));
+        std::fs::write(file.path(), "private").unwrap();
+        assert!(!update(&line, Some(pushing(false))).unwrap_err().to_string().contains("private"));
+        let listing = PushSettings { message_headers: vec!["a".into(), "b".into()], ..with("old", "") };
+        assert_eq!(update("--push-message-headers a,b", Some(with("old", ""))).unwrap().0, Some(listing));
+    }
+
+    #[test]
+    fn the_first_secret_is_left_to_the_server() {
+        assert_eq!(update("--push-url https://b/", None).unwrap().1, None);
         let moved = PushSettings { url: "https://b/".into(), take_ownership: true, ..pushing(true) };
         assert_eq!(update("--push-url https://b/", Some(pushing(true))).unwrap(), (Some(moved), None));
     }

@@ -136,7 +136,11 @@ fn shown_settings(queue: &Queue) -> Value {
         let discards = settings.failed.map_or(settings.amqp.is_some(), |failed| failed.discard);
         shown["failed"]["discard"] = json!(if discards { "yes" } else { "no" });
     }
-    if settings.push.is_some() {
+    if let Some(push) = &settings.push {
+        let listed = |names: Vec<&str>| json!((!names.is_empty()).then(|| names.join(", ")));
+        shown["push"]["headers"] = listed(push.headers.keys().map(String::as_str).collect());
+        shown["push"]["message_headers"] = listed(push.message_headers.iter().map(String::as_str).collect());
+        shown["push"]["unsigned"].take();
         shown["push"]["signed"] = json!(if queue.push_signed { "yes" } else { "no" });
         shown["push"]["owner"] = json!((!queue.push_owner.is_empty()).then_some(&queue.push_owner));
     }

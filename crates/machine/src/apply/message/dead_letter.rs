@@ -40,6 +40,7 @@ pub fn send(
     let death =
         Death { had_additional_keys, passed_on, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
     let key = fixed_key.clone().unwrap_or_else(|| death.routing_key.clone());
+    queue.confine_push_headers(&mut message.content);
     record_death(&mut message, death, is_amqp);
     if fixed_key.is_some() {
         message.additional_keys.clear();

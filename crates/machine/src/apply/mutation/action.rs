@@ -139,6 +139,7 @@ fn move_to(
     mut row: MessageRecord,
 ) -> StoreResult<()> {
     let Located { position, ticket, .. } = found;
+    step.queues[queue_id].confine_push_headers(&mut row.content);
     row.exchange.clear();
     row.routing_key.clear();
     row.additional_keys.clear();

@@ -40,6 +40,13 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
         }
         Ordering::Equal => {
             check_equivalent(queue, &command.settings)?;
+            // A comparison lets the user test a guess, so it needs the permission to replace the value.
+            if credentials.are_given() && command.forbidden().any(|action| action == DeclareAction::Push) {
+                return Ok(Reply::DeclarationForbidden(DeclareAction::Push));
+            }
+            if let Some(field) = credentials.conflict_with(queue) {
+                return Err(conflict(queue, field, "hidden".to_owned(), "another value".to_owned()).into());
+            }
             Reply::QueueDeclared { created: false }
         }
     };
@@ -49,10 +56,11 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
 
 /// Creates a queue whose name is unused.
 pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue, kind: QueueKind) -> ApplyResult {
-    let credentials = Credentials::take(&mut command.settings);
+    let mut credentials = Credentials::take(&mut command.settings);
     if command.forbidden().any(|action| action == DeclareAction::Create) {
         return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
     }
+    credentials.complete(&command.settings, None)?;
     let DeclareQueue { queue: name, settings, owner, declared_with, version, .. } = command;
     let account = step.quotas.account(&owner);
     step.quotas.check(&account, Resource::Queues, 1)?;
@@ -129,7 +137,7 @@ fn raise_version(
         DeclareAction::Create => false,
         DeclareAction::Update => true,
         DeclareAction::Divert => diverts,
-        DeclareAction::Push => changed.contains(&"push") || credentials.secret.is_some(),
+        DeclareAction::Push => changed.contains(&"push") || credentials.are_given(),
     };
     if let Some(action) = command.forbidden().find(is_needed) {
         return Ok(Reply::DeclarationForbidden(action));
@@ -214,9 +222,10 @@ fn replace_settings(
     step: &mut Step<'_, impl Store>,
     id: u64,
     settings: QueueSettings,
-    credentials: Credentials,
+    mut credentials: Credentials,
 ) -> ApplyResult {
     settings.check_combination().map_err(Refusal::InvalidCombination)?;
+    credentials.complete(&settings, Some(&step.queues[id]))?;
     if settings.paused && step.queues[id].kind() == QueueKind::Holding {
         return Err(Refusal::HoldingQueuePaused { queue: step.queues[id].name.clone() }.into());
     }

@@ -1,10 +1,12 @@
-//! Maintains the owner and the signing secrets of push queues.
+//! Maintains the owner, the signing secrets and the endpoint credentials of push queues.
 
 use std::mem::take;
 
 use crate::apply::step::Step;
-use crate::command::{Owner, PushSecret, PushSettings, QueueSettings, Suspension};
+use crate::command::{EndpointCredentials, HIDDEN_QUERY, Owner, PushSecret, PushSettings, QueueSettings, Suspension};
 use crate::effect::Effect;
+use crate::refusal::Refusal;
+use crate::state::Queue;
 use crate::store::Store;
 
 /// A change to a queue's credentials.
@@ -16,6 +18,12 @@ pub struct Credentials {
     pub take_ownership: bool,
     /// The new secret, or `None` to keep the current one.
     pub secret: Option<PushSecret>,
+    /// The secret for a queue that would otherwise have none.
+    default_secret: Option<PushSecret>,
+    /// The URL for which `endpoint` was given.
+    url: String,
+    /// The new query and header values.
+    endpoint: Option<EndpointCredentials>,
 }
 
 impl Credentials {
@@ -26,17 +34,72 @@ impl Credentials {
             sender: Owner { name: take(&mut push.owner), id: take(&mut push.owner_id) },
             take_ownership: take(&mut push.take_ownership),
             secret: push.secret.take(),
+            default_secret: push.default_secret.take(),
+            url: push.url.clone(),
+            endpoint: push.credentials.take(),
         }
+    }
+
+    /// Returns whether the sender gave any write-only value.
+    pub fn are_given(&self) -> bool {
+        self.secret.is_some() || self.endpoint.is_some()
+    }
+
+    /// Returns the name of a given value that differs from the queue's. A redeclaration must have none.
+    pub fn conflict_with(&self, queue: &Queue) -> Option<&'static str> {
+        // As with other settings, an update that removed push or replaced the URL does not fail the declaration.
+        let push = queue.own_settings().push.as_ref()?;
+        let record = queue.push_record()?;
+        if self.secret.as_ref().is_some_and(|secret| !record.secrets.contains(secret)) {
+            return Some("push.secret");
+        }
+        let given = self.endpoint.as_ref().filter(|_| self.url == push.url)?;
+        let current = record.credentials.as_ref()?;
+        if !given.query.is_empty() && given.query != current.query {
+            return Some("push.url");
+        }
+        let differs = |(name, value): (&String, &String)| current.headers.get(name).is_some_and(|it| it != value);
+        given.headers.iter().any(differs).then_some("push.headers")
+    }
+
+    /// Fills in the query and the header values that `settings` need and the sender omitted, from those of `queue`.
+    ///
+    /// A value is used only with the URL for which it was given. Otherwise, anyone who may change the URL could read it.
+    ///
+    /// # Errors
+    /// Fails if a value is missing.
+    pub fn complete(&mut self, settings: &QueueSettings, queue: Option<&Queue>) -> Result<(), Refusal> {
+        let Some(push) = &settings.push else { return Ok(()) };
+        let mut given = self.endpoint.take().filter(|_| self.url == push.url).unwrap_or_default();
+        let current = queue
+            .filter(|queue| queue.own_settings().push.as_ref().is_some_and(|current| current.url == push.url))
+            .and_then(|queue| queue.push_record()?.credentials.as_ref())
+            .filter(|current| given.query.is_empty() || given.query == current.query);
+        if given.query.is_empty() && push.url.ends_with(HIDDEN_QUERY) {
+            given.query.clone_from(&current.ok_or(Refusal::PushQueryMissing)?.query);
+        }
+        let mut complete = EndpointCredentials { query: given.query, ..EndpointCredentials::default() };
+        for name in &push.headers {
+            let value = given.headers.get(name).or_else(|| current?.headers.get(name));
+            let value = value.ok_or_else(|| Refusal::PushHeaderMissing { name: name.clone() })?;
+            complete.headers.insert(name.clone(), value.clone());
+        }
+        self.endpoint = complete.if_any();
+        Ok(())
     }
 }
 
-/// Updates a queue's credentials after its settings have replaced `before`.
+/// Updates a queue's credentials after its settings have replaced `before`. `change` must be
+/// [complete](Credentials::complete).
 pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSettings>, change: Credentials) {
     let queue = &step.queues[id];
     let Some(settings) = &queue.own_settings().push else { return remove(step, id) };
     let mut record = queue.push_record().cloned().unwrap_or_default();
     // Whoever only rotates the secret or changes a limit has not vouched for the URL.
-    let sets_url = change.take_ownership || before.is_none_or(|before| before.url != settings.url);
+    let sets_url = change.take_ownership
+        || before.is_none_or(|before| before.url != settings.url)
+        || query(record.credentials.as_ref()) != query(change.endpoint.as_ref());
+    record.credentials = change.endpoint;
     let is_owned = sets_url && !change.sender.name.is_empty();
     if sets_url {
         record.owner = change.sender.name;
@@ -47,7 +110,10 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSett
     if let Some(secret) = change.secret.filter(|secret| record.secrets.first() != Some(secret)) {
         record.secrets.insert(0, secret);
     }
-    record.secrets.truncate(if settings.keep_previous_secret { 2 } else { 1 });
+    if record.secrets.is_empty() {
+        record.secrets.extend(change.default_secret);
+    }
+    record.secrets.truncate(if settings.unsigned { 0 } else { 1 + usize::from(settings.keep_previous_secret) });
     if before != Some(&**settings) || queue.push_record() != Some(&record) {
         step.queues.set_push_record(step.quotas, id, Some(record));
         step.emit(Effect::PushChanged { queue: id });
@@ -55,6 +121,10 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSett
     if is_owned {
         step.emit(Effect::WorkDeclared);
     }
+}
+
+fn query(credentials: Option<&EndpointCredentials>) -> &str {
+    credentials.map_or("", |credentials| &credentials.query)
 }
 
 /// Suspends a queue's push, or lifts its suspension.

@@ -16,6 +16,9 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
     match refusal {
         Refusal::BadNamespace { field, problem } => Failure::invalid_field(field, problem),
         Refusal::InvalidCombination(invalid) => Failure::invalid_field(invalid.field, invalid.problem),
+        Refusal::PushQueryMissing => new(Reason::InvalidField).with("field", "settings.push.url"),
+        Refusal::PushHeaderMissing { .. } => new(Reason::InvalidField).with("field", "settings.push.headers"),
+        Refusal::Unpushable { queue, .. } => new(Reason::InvalidRequest).with("queue", queue),
         Refusal::QueueNotFound { queue } => new(Reason::QueueNotFound).with("queue", queue),
         Refusal::ExchangeNotFound { exchange } => new(Reason::ExchangeNotFound).with("exchange", exchange),
         Refusal::PolicyNotFound { policy } => new(Reason::PolicyNotFound).with("policy", policy),

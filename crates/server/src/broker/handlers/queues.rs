@@ -7,17 +7,19 @@ mod settings;
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
     Command, Counts, DeclareAction, DeclareQueue, DeleteQueue, ExclusiveOwner, HOLDING_QUEUE_SUFFIX, Inspector,
-    QueueKind, QueueSettings, QueueView, Refusal, Reply, SettingDifference, Totals, UpdateQueue, Vitals,
+    PushSecret, QueueKind, QueueSettings, QueueView, Refusal, Reply, SettingDifference, Totals, UpdateQueue, Vitals,
 };
 use dwell_proto::v1;
 
 use self::settings::settings_of;
 use crate::auth::Requirement;
 use crate::broker::context::CallContext;
-use crate::broker::convert::signed;
+use crate::broker::convert::{SECRET_PREFIX, signed};
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::{Executor, inspected, texts};
 use crate::broker::quotas::WriteAdmission;
@@ -27,10 +29,6 @@ use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
 use crate::pusher::Pusher;
 use crate::queue_health::{Assessment, QueueMonitor};
-
-/// The warning for every redeclaration with a secret. A comparison would let a user test guesses.
-const SECRET_IGNORED: &str =
-    "`push.secret` was ignored, because the queue exists; to change it, update the queue or raise the version";
 
 /// Handles requests that manage queues.
 #[derive(Clone)]
@@ -59,8 +57,9 @@ impl QueuesHandler {
         call: &CallContext,
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
-        let declare = validate::declare_queue(request)?;
+        let mut declare = validate::declare_queue(request)?;
         self.check_push(call, &declare.queue, &declare.settings)?;
+        let offered = offer_secret(&mut declare.settings);
         let lacking = redeclaration::forbidden(&declare, |need| call.caller.meets(need));
         let denial = |action: DeclareAction| {
             lacking.iter().find(|(of, _)| *of == action).map(|(_, need)| RequestError::from(call.caller.deny(need)))
@@ -90,12 +89,7 @@ impl QueuesHandler {
             }
             Err(error) => return Err(error),
         }
-        if !response.created
-            && !response.updated
-            && declare.settings.push.as_ref().is_some_and(|it| it.secret.is_some())
-        {
-            response.warnings.push(SECRET_IGNORED.to_owned());
-        }
+        response.push_secret = self.adopted_secret(&declare.queue, offered).await?;
         response.warnings.extend(self.queue_warnings(declare.queue.clone()).await?);
         Ok(response)
     }
@@ -106,11 +100,13 @@ impl QueuesHandler {
         call: &CallContext,
         request: v1::UpdateQueueRequest,
     ) -> Result<v1::UpdateQueueResponse, RequestError> {
-        let command = validate::update_queue(request)?;
+        let mut command = validate::update_queue(request)?;
         self.check_push(call, &command.queue, &command.settings)?;
+        let offered = offer_secret(&mut command.settings);
         let queue = command.queue.clone();
         self.executor.execute(call.own(Command::UpdateQueue(command))).await?;
-        Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await? })
+        let push_secret = self.adopted_secret(&queue, offered).await?;
+        Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await?, push_secret })
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
@@ -176,6 +172,16 @@ impl QueuesHandler {
         Ok(checked.map_err(refused)?)
     }
 
+    /// Returns the API form of the [offered](offer_secret) secret if the queue now signs with it, or an empty string.
+    async fn adopted_secret(&self, queue: &str, offered: Option<PushSecret>) -> Result<String, RequestError> {
+        let Some(secret) = offered else { return Ok(String::new()) };
+        let text = format!("{SECRET_PREFIX}{}", BASE64_STANDARD.encode(&secret.key));
+        let queue = queue.to_owned();
+        // This node has applied the command, so its state is recent enough.
+        let read = self.executor.group().read(Consistency::Stale, move |machine| machine.signs_with(&queue, &secret));
+        Ok(if read.await? { text } else { String::new() })
+    }
+
     /// Restarts a queue's idle timer. A queue with a session needs no log entry, because closing the session restarts
     /// the timer.
     async fn renew(&self, queue: &v1::Queue) -> Result<(), RequestError> {
@@ -218,6 +224,14 @@ impl QueuesHandler {
         let view = self.executor.group().read(consistency, move |machine| machine.queue(&name)).await?;
         view.ok_or_else(|| Refusal::QueueNotFound { queue }.into())
     }
+}
+
+/// Adds a random signing secret to push settings that have none, and returns it. Only the state machine can tell
+/// whether the queue needs it, because declarations may race.
+fn offer_secret(settings: &mut QueueSettings) -> Option<PushSecret> {
+    let push = settings.push.as_mut().filter(|push| !push.unsigned && push.secret.is_none())?;
+    push.default_secret = Some(PushSecret { key: rand::random::<[u8; 32]>().into() });
+    push.default_secret.clone()
 }
 
 /// Returns a warning that lists the settings in which a queue differs from a declaration, if there are any.

@@ -1,5 +1,7 @@
 //! Converts queue settings to their API form, with the defaults filled in.
 
+use std::collections::BTreeMap;
+
 use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
 use dwell_machine::{AmqpSettings, Backoff, PushSecret, PushSettings, QueueSettings};
 use dwell_proto::v1;
@@ -26,6 +28,12 @@ impl Reported<i64> for u64 {
 impl Reported<String> for Option<PushSecret> {
     fn reported(self) -> String {
         String::new()
+    }
+}
+
+impl Reported<BTreeMap<String, String>> for Vec<String> {
+    fn reported(self) -> BTreeMap<String, String> {
+        self.into_iter().map(|name| (name, String::new())).collect()
     }
 }
 
