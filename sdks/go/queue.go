@@ -6,18 +6,35 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	pb "dwell.example/dwell/dwellv1"
 )
 
 // Queue is a handle for a queue. Except for Declare, its methods return [ErrNotFound] if the queue does not exist.
 type Queue struct {
-	client *Client
-	name   string
+	client     *Client
+	name       string
+	pushSecret atomic.Pointer[string]
 }
 
 // Name returns the name of the queue.
 func (q *Queue) Name() string { return q.name }
+
+// PushSecret returns the signing secret that the server generated for a Declare or Update on this handle, or "". Save
+// it, because the server returns it only once. To replace one that was lost, set [PushSettings.Secret].
+func (q *Queue) PushSecret() string {
+	if secret := q.pushSecret.Load(); secret != nil {
+		return *secret
+	}
+	return ""
+}
+
+func (q *Queue) keepPushSecret(secret string) {
+	if secret != "" {
+		q.pushSecret.Store(&secret)
+	}
+}
 
 // Declare creates the queue, and logs a warning if the settings can lose messages. If the queue exists, the effect
 // depends on the declaration's [Version]:
@@ -30,6 +47,7 @@ func (q *Queue) Name() string { return q.name }
 func (q *Queue) Declare(ctx context.Context, settings ...QueueSetting) error {
 	request, _ := q.declaration(settings)
 	response, err := pb.NewQueuesClient(q.client.caller(creates)).DeclareQueue(ctx, request)
+	q.keepPushSecret(response.GetPushSecret())
 	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
 	return q.explainConflict(err)
 }
@@ -42,6 +60,7 @@ func (q *Queue) Update(ctx context.Context, settings ...QueueSetting) error {
 	}
 	response, err := pb.NewQueuesClient(q.client.caller(idempotent)).UpdateQueue(ctx,
 		&pb.UpdateQueueRequest{Queue: q.name, Settings: d.Settings, Fields: fields})
+	q.keepPushSecret(response.GetPushSecret())
 	q.client.warn(ctx, "queue", q.name, response.GetWarnings())
 	return q.explainConflict(err)
 }

@@ -1,7 +1,9 @@
 package dwell
 
 import (
+	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	pb "dwell.example/dwell/dwellv1"
@@ -116,23 +118,38 @@ func RecordHistory(enabled bool) QueueSetting {
 
 // PushSettings describes the HTTP endpoint of a queue.
 type PushSettings struct {
-	URL           string        // must be permitted by the server's push_allow setting
+	URL           string        // must be permitted by the server's push_allow setting; its query cannot be read back
 	Concurrency   uint32        // requests in progress, at most 1,000; defaults to 16
 	Timeout       time.Duration // for each request, from 100 ms to 30 minutes; defaults to 30 seconds
-	Format        pb.PushFormat // defaults to [PushFormatEnvelope] with a secret, and [PushFormatRaw] without
+	Format        pb.PushFormat // defaults to [PushFormatEnvelope]
 	RetryAfterMax time.Duration // the limit on Retry-After, at most 7 days; defaults to 1 hour
 
 	// Secret signs the requests. It is "whsec_" followed by 24 to 64 bytes in base64, and cannot be read back. If it is
-	// empty, the queue keeps its secret. Declare applies it only to a new queue or with a higher [Version].
+	// empty, the queue keeps its secret. If it has none, the server generates one: see [Queue.PushSecret]. Declare
+	// returns [ErrAlreadyExists] if the queue has the same [Version] and another secret.
 	Secret string
 	// KeepPreviousSecret makes the replaced secret sign too. Set it to start a rotation, and clear it to end one.
 	KeepPreviousSecret bool
 	// TakeOwnership makes the caller of Update the owner even if the URL is unchanged, which restarts a suspended push.
 	TakeOwnership bool
+	// Unsigned sends requests without a signature. It cannot be combined with Secret.
+	Unsigned bool
+
+	// Headers holds the HTTP headers of every request, such as the endpoint's credential. The values cannot be read
+	// back. An empty value keeps the current one, unless the URL changes.
+	Headers map[string]string
+	// MessageHeaders names the HTTP headers that a message may set with "dwell-push-header-NAME".
+	MessageHeaders []string
 }
 
-// String returns the URL, so that printing the settings does not reveal the secret.
-func (p PushSettings) String() string { return p.URL }
+// String returns the URL without its query, so that printing the settings reveals no credential.
+func (p PushSettings) String() string {
+	start, _, _ := strings.Cut(p.URL, "?")
+	return start
+}
+
+// GoString is like String, for the verb %#v.
+func (p PushSettings) GoString() string { return p.String() }
 
 // The formats of a push request's body.
 const (
@@ -144,11 +161,11 @@ const (
 // is a failed attempt. It requires read permission on the queue. The zero value stops pushing and deletes the secrets.
 func Push(p PushSettings) QueueSetting {
 	return QueueSetting{"push", func(d *declaration) {
-		if d.Settings.Push = nil; p != (PushSettings{}) {
+		if d.Settings.Push = nil; !reflect.ValueOf(p).IsZero() {
 			d.Settings.Push = &pb.PushSettings{
 				Url: p.URL, Concurrency: p.Concurrency, TimeoutMs: millis(p.Timeout), Format: p.Format,
 				RetryAfterMaxMs: millis(p.RetryAfterMax), Secret: p.Secret, KeepPreviousSecret: p.KeepPreviousSecret,
-				TakeOwnership: p.TakeOwnership,
+				TakeOwnership: p.TakeOwnership, Unsigned: p.Unsigned, Headers: p.Headers, MessageHeaders: p.MessageHeaders,
 			}
 		}
 	}}

@@ -23,6 +23,16 @@ func TestHighestDeclaredVersionApplies(t *testing.T) {
 	wantError(t, jobs.Update(ctx, dwell.Version(2)), dwell.ErrInvalidArgument, "Version")
 }
 
+func TestPushIsSignedByDefaultAndHidesCredentials(t *testing.T) {
+	push := dwell.PushSettings{URL: "http://127.0.0.1/?private", Headers: map[string]string{"Key": "private"}}
+	ctx, _, hooks := setup(t)
+	check(t, hooks.Update(ctx, dwell.Push(push)))
+	equal(t, strings.HasPrefix(hooks.PushSecret(), "whsec_"), true)
+	stored := must(hooks.Describe(ctx)).Details.Settings.Push
+	equal(t, len(stored.Headers), 1)
+	equal(t, strings.Contains(push.String()+stored.String(), "private"), false)
+}
+
 func TestPushIsSetAndRemoved(t *testing.T) {
 	push := dwell.PushSettings{URL: "http://127.0.0.1/hooks", Timeout: time.Second, Secret: "whsec_" + strings.Repeat("A", 32)}
 	ctx, _, hooks := setup(t, dwell.Push(push))

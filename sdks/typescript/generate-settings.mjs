@@ -10,6 +10,8 @@ const messages = new Map();
 /** Returns the TypeScript type of a field's option, and the function that encodes it. */
 function option({ name, type, typeName, label }) {
   const named = typeName?.split(".").at(-1);
+  if (label === "LABEL_REPEATED" && type === "TYPE_STRING") return ["readonly string[]", "convert.textList"];
+  if (label === "LABEL_REPEATED" && named?.endsWith("Entry")) return ["Record<string, string>", "convert.textMap"];
   if (label === "LABEL_REPEATED") throw new Error(`repeated setting ${name} is not supported`);
   if (name.endsWith("_ms")) return ["Duration", "milliseconds"];
   if (type === "TYPE_BOOL") return ["boolean", "Boolean"];

@@ -27,7 +27,7 @@ const (
 type PushFormat int32
 
 const (
-	// Defaults to `PUSH_FORMAT_ENVELOPE` if the queue has a secret, and otherwise to `PUSH_FORMAT_RAW`.
+	// Defaults to `PUSH_FORMAT_ENVELOPE`.
 	PushFormat_PUSH_FORMAT_UNSPECIFIED PushFormat = 0
 	// The message's body, unchanged.
 	PushFormat_PUSH_FORMAT_RAW PushFormat = 1
@@ -762,22 +762,22 @@ func (x *QueueSettings) GetPush() *PushSettings {
 // a failed attempt. Defaults are reported with their values.
 type PushSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. The `http` or `https` URL, at most 2,048 bytes. The server's `push_allow` setting must permit it. It is
-	// visible to every user who can view the queue.
+	// Required. The `http` or `https` URL, at most 2,048 bytes. The server's `push_allow` setting must permit it. Its
+	// query is write-only, and is reported as `?...`. A URL that is sent back in that form keeps its query.
 	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
 	// The maximum number of requests in progress, at most 1,000. If 0, the default of 16 is used. Messages that are
 	// leased to other consumers count toward it.
 	Concurrency uint32 `protobuf:"varint,2,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
 	// The time limit of each request, from 100 ms to 30 minutes. If 0, the default of 30 seconds is used.
 	TimeoutMs int64 `protobuf:"varint,3,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	// The format of the request body. By default, it is an envelope if the queue has a secret, and otherwise raw.
+	// The format of the request body. By default, it is an envelope.
 	Format PushFormat `protobuf:"varint,4,opt,name=format,proto3,enum=dwell.v1.PushFormat" json:"format,omitempty"`
 	// The longest delay that a `Retry-After` header can request, at most 7 days. If 0, the default of 1 hour is used.
 	RetryAfterMaxMs int64 `protobuf:"varint,5,opt,name=retry_after_max_ms,json=retryAfterMaxMs,proto3" json:"retry_after_max_ms,omitempty"`
 	// Write-only. The Standard Webhooks signing secret: `whsec_` followed by 24 to 64 bytes in base64. If empty, the
-	// queue keeps its secret. Only removing `push` deletes the secret.
+	// queue keeps its secret. If it has none, the server generates one, and returns it once as `push_secret`.
 	//
-	// A declaration never compares it, and applies it only if it creates the queue or raises its version.
+	// A declaration with the queue's version fails if it has a secret that does not sign the queue's requests.
 	Secret string `protobuf:"bytes,6,opt,name=secret,proto3" json:"secret,omitempty"`
 	// If true, a secret that is replaced keeps signing requests beside the new one. Set it together with the new
 	// `secret` to start a rotation, and clear it to end the rotation.
@@ -785,8 +785,18 @@ type PushSettings struct {
 	// Write-only. If true, an update makes the caller the `Queue.push_owner` even if `url` is unchanged, which restarts
 	// a suspended push. Check the URL first. Declarations ignore it.
 	TakeOwnership bool `protobuf:"varint,8,opt,name=take_ownership,json=takeOwnership,proto3" json:"take_ownership,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// If true, requests have no signature, and the queue's secrets are deleted. Cannot be combined with `secret`.
+	Unsigned bool `protobuf:"varint,9,opt,name=unsigned,proto3" json:"unsigned,omitempty"`
+	// The HTTP headers of every request, such as the endpoint's credential: at most 32, with values of up to 8,192 bytes.
+	// The values are write-only, and are reported as empty. An empty value keeps the current one, unless `url` changes.
+	//
+	// A declaration with the queue's version fails if it has a different value.
+	Headers map[string]string `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The names of the HTTP headers that a message may set with `dwell-push-header-NAME`, at most 32. A message that sets
+	// any other is refused.
+	MessageHeaders []string `protobuf:"bytes,11,rep,name=message_headers,json=messageHeaders,proto3" json:"message_headers,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PushSettings) Reset() {
@@ -873,6 +883,27 @@ func (x *PushSettings) GetTakeOwnership() bool {
 		return x.TakeOwnership
 	}
 	return false
+}
+
+func (x *PushSettings) GetUnsigned() bool {
+	if x != nil {
+		return x.Unsigned
+	}
+	return false
+}
+
+func (x *PushSettings) GetHeaders() map[string]string {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
+}
+
+func (x *PushSettings) GetMessageHeaders() []string {
+	if x != nil {
+		return x.MessageHeaders
+	}
+	return nil
 }
 
 // The handling of messages that are rejected or run out of attempts in a queue without a dead-letter destination.
@@ -1905,7 +1936,10 @@ type DeclareQueueResponse struct {
 	// True if the queue had a lower version, and now has this one.
 	Updated bool `protobuf:"varint,3,opt,name=updated,proto3" json:"updated,omitempty"`
 	// True if the queue has a higher version, so that the declaration changed nothing.
-	Superseded    bool `protobuf:"varint,4,opt,name=superseded,proto3" json:"superseded,omitempty"`
+	Superseded bool `protobuf:"varint,4,opt,name=superseded,proto3" json:"superseded,omitempty"`
+	// The signing secret, if this call generated one. It is never returned again, not even to a retry. To replace a secret
+	// that was lost, set `PushSettings.secret`.
+	PushSecret    string `protobuf:"bytes,5,opt,name=push_secret,json=pushSecret,proto3" json:"push_secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1966,6 +2000,13 @@ func (x *DeclareQueueResponse) GetSuperseded() bool {
 		return x.Superseded
 	}
 	return false
+}
+
+func (x *DeclareQueueResponse) GetPushSecret() string {
+	if x != nil {
+		return x.PushSecret
+	}
+	return ""
 }
 
 // Request message for `Queues.UpdateQueue`.
@@ -2036,7 +2077,9 @@ func (x *UpdateQueueRequest) GetFields() []string {
 type UpdateQueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Configuration problems that exist after the update. See `Queue.warnings`.
-	Warnings      []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The signing secret, if this call generated one. See `DeclareQueueResponse.push_secret`.
+	PushSecret    string `protobuf:"bytes,2,opt,name=push_secret,json=pushSecret,proto3" json:"push_secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2076,6 +2119,13 @@ func (x *UpdateQueueResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *UpdateQueueResponse) GetPushSecret() string {
+	if x != nil {
+		return x.PushSecret
+	}
+	return ""
 }
 
 // Request message for `Queues.DeleteQueue`.
@@ -2479,7 +2529,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistory\x120\n" +
 	"\x06failed\x18\x1e \x01(\v2\x18.dwell.v1.FailedSettingsR\x06failed\x12*\n" +
 	"\x04push\x18\x1f \x01(\v2\x16.dwell.v1.PushSettingsR\x04pushB\x0f\n" +
-	"\r_priority_maxJ\x04\b\x02\x10\x03\"\xad\x02\n" +
+	"\r_priority_maxJ\x04\b\x02\x10\x03\"\xed\x03\n" +
 	"\fPushSettings\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12 \n" +
 	"\vconcurrency\x18\x02 \x01(\rR\vconcurrency\x12\x1d\n" +
@@ -2489,7 +2539,14 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x12retry_after_max_ms\x18\x05 \x01(\x03R\x0fretryAfterMaxMs\x12\x16\n" +
 	"\x06secret\x18\x06 \x01(\tR\x06secret\x120\n" +
 	"\x14keep_previous_secret\x18\a \x01(\bR\x12keepPreviousSecret\x12%\n" +
-	"\x0etake_ownership\x18\b \x01(\bR\rtakeOwnership\"j\n" +
+	"\x0etake_ownership\x18\b \x01(\bR\rtakeOwnership\x12\x1a\n" +
+	"\bunsigned\x18\t \x01(\bR\bunsigned\x12=\n" +
+	"\aheaders\x18\n" +
+	" \x03(\v2#.dwell.v1.PushSettings.HeadersEntryR\aheaders\x12'\n" +
+	"\x0fmessage_headers\x18\v \x03(\tR\x0emessageHeaders\x1a:\n" +
+	"\fHeadersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"j\n" +
 	"\x0eFailedSettings\x12\x18\n" +
 	"\adiscard\x18\x01 \x01(\bR\adiscard\x12!\n" +
 	"\fretention_ms\x18\x02 \x01(\x03R\vretentionMs\x12\x1b\n" +
@@ -2587,20 +2644,24 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +
 	"\rdeclared_with\x18\x04 \x01(\tR\fdeclaredWith\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversionJ\x04\b\x01\x10\x02\"\x86\x01\n" +
+	"\aversion\x18\x05 \x01(\rR\aversionJ\x04\b\x01\x10\x02\"\xa7\x01\n" +
 	"\x14DeclareQueueResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\bR\aupdated\x12\x1e\n" +
 	"\n" +
 	"superseded\x18\x04 \x01(\bR\n" +
-	"superseded\"}\n" +
+	"superseded\x12\x1f\n" +
+	"\vpush_secret\x18\x05 \x01(\tR\n" +
+	"pushSecret\"}\n" +
 	"\x12UpdateQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12\x16\n" +
-	"\x06fields\x18\x04 \x03(\tR\x06fieldsJ\x04\b\x01\x10\x02\"1\n" +
+	"\x06fields\x18\x04 \x03(\tR\x06fieldsJ\x04\b\x01\x10\x02\"R\n" +
 	"\x13UpdateQueueResponse\x12\x1a\n" +
-	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"\x8d\x01\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\x12\x1f\n" +
+	"\vpush_secret\x18\x02 \x01(\tR\n" +
+	"pushSecret\"\x8d\x01\n" +
 	"\x12DeleteQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x19\n" +
 	"\bif_empty\x18\x03 \x01(\bR\aifEmpty\x12\x1b\n" +
@@ -2680,7 +2741,7 @@ func file_dwell_v1_queues_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_dwell_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_dwell_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_dwell_v1_queues_proto_goTypes = []any{
 	(PushFormat)(0),                 // 0: dwell.v1.PushFormat
 	(DeadLetterStrategy)(0),         // 1: dwell.v1.DeadLetterStrategy
@@ -2709,15 +2770,16 @@ var file_dwell_v1_queues_proto_goTypes = []any{
 	(*ListQueuesResponse)(nil),      // 24: dwell.v1.ListQueuesResponse
 	(*DescribeQueueRequest)(nil),    // 25: dwell.v1.DescribeQueueRequest
 	(*DescribeQueueResponse)(nil),   // 26: dwell.v1.DescribeQueueResponse
-	(*QueueCounts)(nil),             // 27: dwell.v1.QueueCounts
-	(*QueueHealth)(nil),             // 28: dwell.v1.QueueHealth
-	(*QueueRates)(nil),              // 29: dwell.v1.QueueRates
-	(*ListConsumersRequest)(nil),    // 30: dwell.v1.ListConsumersRequest
-	(*ListDelayQueuesRequest)(nil),  // 31: dwell.v1.ListDelayQueuesRequest
-	(*GetQueueSamplesRequest)(nil),  // 32: dwell.v1.GetQueueSamplesRequest
-	(*ListConsumersResponse)(nil),   // 33: dwell.v1.ListConsumersResponse
-	(*ListDelayQueuesResponse)(nil), // 34: dwell.v1.ListDelayQueuesResponse
-	(*GetQueueSamplesResponse)(nil), // 35: dwell.v1.GetQueueSamplesResponse
+	nil,                             // 27: dwell.v1.PushSettings.HeadersEntry
+	(*QueueCounts)(nil),             // 28: dwell.v1.QueueCounts
+	(*QueueHealth)(nil),             // 29: dwell.v1.QueueHealth
+	(*QueueRates)(nil),              // 30: dwell.v1.QueueRates
+	(*ListConsumersRequest)(nil),    // 31: dwell.v1.ListConsumersRequest
+	(*ListDelayQueuesRequest)(nil),  // 32: dwell.v1.ListDelayQueuesRequest
+	(*GetQueueSamplesRequest)(nil),  // 33: dwell.v1.GetQueueSamplesRequest
+	(*ListConsumersResponse)(nil),   // 34: dwell.v1.ListConsumersResponse
+	(*ListDelayQueuesResponse)(nil), // 35: dwell.v1.ListDelayQueuesResponse
+	(*GetQueueSamplesResponse)(nil), // 36: dwell.v1.GetQueueSamplesResponse
 }
 var file_dwell_v1_queues_proto_depIdxs = []int32{
 	4,  // 0: dwell.v1.QueueSettings.overflow:type_name -> dwell.v1.Overflow
@@ -2731,42 +2793,43 @@ var file_dwell_v1_queues_proto_depIdxs = []int32{
 	9,  // 8: dwell.v1.QueueSettings.failed:type_name -> dwell.v1.FailedSettings
 	8,  // 9: dwell.v1.QueueSettings.push:type_name -> dwell.v1.PushSettings
 	0,  // 10: dwell.v1.PushSettings.format:type_name -> dwell.v1.PushFormat
-	2,  // 11: dwell.v1.AmqpSettings.queue_type:type_name -> dwell.v1.QueueType
-	3,  // 12: dwell.v1.AmqpSettings.overflow:type_name -> dwell.v1.AmqpOverflow
-	5,  // 13: dwell.v1.Backoff.kind:type_name -> dwell.v1.BackoffKind
-	7,  // 14: dwell.v1.Queue.settings:type_name -> dwell.v1.QueueSettings
-	27, // 15: dwell.v1.Queue.counts:type_name -> dwell.v1.QueueCounts
-	15, // 16: dwell.v1.Queue.totals:type_name -> dwell.v1.QueueTotals
-	6,  // 17: dwell.v1.Queue.exclusive_owner:type_name -> dwell.v1.ExclusiveOwner
-	7,  // 18: dwell.v1.Queue.own_settings:type_name -> dwell.v1.QueueSettings
-	7,  // 19: dwell.v1.Queue.original_settings:type_name -> dwell.v1.QueueSettings
-	28, // 20: dwell.v1.Queue.health:type_name -> dwell.v1.QueueHealth
-	29, // 21: dwell.v1.Queue.rates:type_name -> dwell.v1.QueueRates
-	7,  // 22: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	7,  // 23: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
-	16, // 24: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
-	16, // 25: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
-	17, // 26: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
-	19, // 27: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
-	21, // 28: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
-	23, // 29: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
-	25, // 30: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
-	30, // 31: dwell.v1.Queues.ListConsumers:input_type -> dwell.v1.ListConsumersRequest
-	31, // 32: dwell.v1.Queues.ListDelayQueues:input_type -> dwell.v1.ListDelayQueuesRequest
-	32, // 33: dwell.v1.Queues.GetQueueSamples:input_type -> dwell.v1.GetQueueSamplesRequest
-	18, // 34: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
-	20, // 35: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
-	22, // 36: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
-	24, // 37: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
-	26, // 38: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
-	33, // 39: dwell.v1.Queues.ListConsumers:output_type -> dwell.v1.ListConsumersResponse
-	34, // 40: dwell.v1.Queues.ListDelayQueues:output_type -> dwell.v1.ListDelayQueuesResponse
-	35, // 41: dwell.v1.Queues.GetQueueSamples:output_type -> dwell.v1.GetQueueSamplesResponse
-	34, // [34:42] is the sub-list for method output_type
-	26, // [26:34] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	27, // 11: dwell.v1.PushSettings.headers:type_name -> dwell.v1.PushSettings.HeadersEntry
+	2,  // 12: dwell.v1.AmqpSettings.queue_type:type_name -> dwell.v1.QueueType
+	3,  // 13: dwell.v1.AmqpSettings.overflow:type_name -> dwell.v1.AmqpOverflow
+	5,  // 14: dwell.v1.Backoff.kind:type_name -> dwell.v1.BackoffKind
+	7,  // 15: dwell.v1.Queue.settings:type_name -> dwell.v1.QueueSettings
+	28, // 16: dwell.v1.Queue.counts:type_name -> dwell.v1.QueueCounts
+	15, // 17: dwell.v1.Queue.totals:type_name -> dwell.v1.QueueTotals
+	6,  // 18: dwell.v1.Queue.exclusive_owner:type_name -> dwell.v1.ExclusiveOwner
+	7,  // 19: dwell.v1.Queue.own_settings:type_name -> dwell.v1.QueueSettings
+	7,  // 20: dwell.v1.Queue.original_settings:type_name -> dwell.v1.QueueSettings
+	29, // 21: dwell.v1.Queue.health:type_name -> dwell.v1.QueueHealth
+	30, // 22: dwell.v1.Queue.rates:type_name -> dwell.v1.QueueRates
+	7,  // 23: dwell.v1.DeclareQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	7,  // 24: dwell.v1.UpdateQueueRequest.settings:type_name -> dwell.v1.QueueSettings
+	16, // 25: dwell.v1.ListQueuesResponse.queues:type_name -> dwell.v1.Queue
+	16, // 26: dwell.v1.DescribeQueueResponse.queue:type_name -> dwell.v1.Queue
+	17, // 27: dwell.v1.Queues.DeclareQueue:input_type -> dwell.v1.DeclareQueueRequest
+	19, // 28: dwell.v1.Queues.UpdateQueue:input_type -> dwell.v1.UpdateQueueRequest
+	21, // 29: dwell.v1.Queues.DeleteQueue:input_type -> dwell.v1.DeleteQueueRequest
+	23, // 30: dwell.v1.Queues.ListQueues:input_type -> dwell.v1.ListQueuesRequest
+	25, // 31: dwell.v1.Queues.DescribeQueue:input_type -> dwell.v1.DescribeQueueRequest
+	31, // 32: dwell.v1.Queues.ListConsumers:input_type -> dwell.v1.ListConsumersRequest
+	32, // 33: dwell.v1.Queues.ListDelayQueues:input_type -> dwell.v1.ListDelayQueuesRequest
+	33, // 34: dwell.v1.Queues.GetQueueSamples:input_type -> dwell.v1.GetQueueSamplesRequest
+	18, // 35: dwell.v1.Queues.DeclareQueue:output_type -> dwell.v1.DeclareQueueResponse
+	20, // 36: dwell.v1.Queues.UpdateQueue:output_type -> dwell.v1.UpdateQueueResponse
+	22, // 37: dwell.v1.Queues.DeleteQueue:output_type -> dwell.v1.DeleteQueueResponse
+	24, // 38: dwell.v1.Queues.ListQueues:output_type -> dwell.v1.ListQueuesResponse
+	26, // 39: dwell.v1.Queues.DescribeQueue:output_type -> dwell.v1.DescribeQueueResponse
+	34, // 40: dwell.v1.Queues.ListConsumers:output_type -> dwell.v1.ListConsumersResponse
+	35, // 41: dwell.v1.Queues.ListDelayQueues:output_type -> dwell.v1.ListDelayQueuesResponse
+	36, // 42: dwell.v1.Queues.GetQueueSamples:output_type -> dwell.v1.GetQueueSamplesResponse
+	35, // [35:43] is the sub-list for method output_type
+	27, // [27:35] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_queues_proto_init() }
@@ -2784,7 +2847,7 @@ func file_dwell_v1_queues_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_queues_proto_rawDesc), len(file_dwell_v1_queues_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,6 +19,15 @@ def test_conflict_names_the_option_both_values_and_the_remedy(queue: dwell.Queue
         queue.declare(version=3, priority_max=3)
 
 
+def test_push_is_signed_by_default_and_hides_credentials(queue: dwell.Queue) -> None:
+    push = dwell.PushSettings("http://127.0.0.1/?private", headers={"Key": "private"}, message_headers=["Tenant"])
+    queue.update(push=push)
+    stored = queue.describe().settings.push
+    assert queue.push_secret is not None
+    assert "private" not in f"{push!r} {stored!r}"
+    assert (dict(stored.headers), list(stored.message_headers)) == ({"key": ""}, ["tenant"])
+
+
 def test_push_is_set_and_removed(queue: dwell.Queue) -> None:
     push = dwell.PushSettings("http://127.0.0.1/hooks", secret="whsec_" + "A" * 32, timeout="1s")
     assert push.secret not in repr(push)

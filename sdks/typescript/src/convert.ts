@@ -34,6 +34,18 @@ export function text(value: string | undefined, parameter: string): string {
   return value ?? "";
 }
 
+export function textList(values: readonly string[], parameter: string): string[] {
+  if (!Array.isArray(values)) throw invalid(parameter, "must be an array of strings", values);
+  return values.map((value) => text(value, parameter));
+}
+
+/** Checks a record of strings. An error quotes no value, because it may be a credential. */
+export function textMap(values: Record<string, string>, parameter: string): Record<string, string> {
+  const invalidEntry = Object.entries(record(values, parameter)).find(([, value]) => typeof value !== "string");
+  if (invalidEntry) throw new InvalidArgument(`\`${parameter}.${invalidEntry[0]}\` must be a string`);
+  return { ...values };
+}
+
 /** Throws if there are options left over. Ignoring a misspelled `delay` would deliver a message early. */
 export function rejectUnknown(rest: Record<string, never>): void {
   const [name] = Object.keys(rest);

@@ -97,6 +97,7 @@ export class Queue<T = unknown> {
   readonly name: string;
   readonly namespace: string;
   readonly #context: Context;
+  #pushSecret: string | undefined;
 
   /** @internal */
   constructor(context: Context, name: string) {
@@ -106,20 +107,28 @@ export class Queue<T = unknown> {
   }
 
   /**
+   * The signing secret that the server generated for a `declare` or `update` on this handle, if any. Save it, because
+   * it is returned only once. To replace one that was lost, set `push.secret`.
+   */
+  get pushSecret(): string | undefined {
+    return this.#pushSecret;
+  }
+
+  /**
    * Creates the queue, or updates it if `version` is higher than the queue's, and logs any warnings. Throws
    * `AlreadyExists` if the queue has the same version and other settings.
    */
   async declare({ version = 0, signal, ...options }: DeclareOptions = {}): Promise<this> {
     const { settings } = encodeSettings(options);
     const request = { queue: this.name, settings, declaredWith: "", version: integer(version, "version") };
-    this.#warn(await this.#context.transport.invoke(QueuesService.declareQueue, request, "create", { signal }));
+    this.#record(await this.#context.transport.invoke(QueuesService.declareQueue, request, "create", { signal }));
     return this;
   }
 
   /** Changes the given settings and keeps the others. Throws `FailedPrecondition` for an immutable setting. */
   async update({ signal, ...options }: QueueSettings & CallOptions): Promise<void> {
     const request = { queue: this.name, ...encodeSettings(options) };
-    this.#warn(await this.#context.transport.invoke(QueuesService.updateQueue, request, "idempotent", { signal }));
+    this.#record(await this.#context.transport.invoke(QueuesService.updateQueue, request, "idempotent", { signal }));
   }
 
   /** Deletes the queue, and returns the number of messages that it contained. */
@@ -334,7 +343,8 @@ export class Queue<T = unknown> {
     return decodeResult(await this.#context.publisher.publish(message, signal))[0];
   }
 
-  #warn({ warnings }: { warnings: string[] }): void {
+  #record({ warnings, pushSecret }: { warnings: string[]; pushSecret: string }): void {
+    if (pushSecret) this.#pushSecret = pushSecret;
     for (const text of warnings) this.#context.transport.config.logger.warn(`dwell: queue \`${this.name}\`: ${text}`);
   }
 }

@@ -34,3 +34,19 @@ test("the Standard Webhooks library verifies any body with either secret during 
     assert.throws(() => verify(3));
   }
 });
+
+test("requests have the queue's headers, and are signed with a generated secret by default", async (t) => {
+  const server = createServer().listen(0, "127.0.0.1");
+  t.after(() => server.close());
+  await once(server, "listening");
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const { client } = await namespace();
+  const push = { url, headers: { Authorization: "key" }, messageHeaders: ["Tenant"] };
+  const queue = await client.queue("hooks").declare({ push });
+  const headers = { "dwell-push-header-tenant": "a" };
+  const [[request, response]] = await Promise.all([once(server, "request"), queue.publish("x", { headers })]);
+  const payload = await buffer(request);
+  response.end();
+  new Webhook(queue.pushSecret ?? "").verify(payload, request.headers);
+  assert.deepEqual([request.headers.authorization, request.headers.tenant], ["key", "a"]);
+});

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal
@@ -81,12 +81,13 @@ class HistorySettings:
 class PushSettings:
     """The HTTP endpoint of a queue. A 2xx response acknowledges a message, and any other result is a failed attempt."""
 
-    url: str
-    """The URL, which the server's `push_allow` setting must permit."""
+    url: str = dataclasses.field(repr=False)
+    """The URL, which the server's `push_allow` setting must permit. Its query cannot be read back."""
     secret: str = dataclasses.field(default="", repr=False)
     """The signing secret: `whsec_` followed by 24 to 64 bytes in base64. If empty, the queue keeps its secret.
 
-    It cannot be read back. `declare` applies it only to a new queue or with a higher version.
+    If the queue has none, the server generates one: see `Queue.push_secret`. It cannot be read back. `declare` raises
+    `AlreadyExists` if the queue has the same version and another secret.
     """
     keep_previous_secret: bool = False
     """If true, the replaced secret signs too. Set it to start a rotation, and clear it to end one."""
@@ -97,9 +98,18 @@ class PushSettings:
     timeout: Duration = 0
     """The time limit of each request, from 100 ms to 30 minutes. 0 means 30 seconds."""
     format: Literal["raw", "envelope"] | None = None
-    """The format of the request body. By default, it is an envelope if the queue has a secret, and otherwise raw."""
+    """The format of the request body. By default, it is an envelope."""
     retry_after_max: Duration = 0
     """The longest delay that a `Retry-After` header can request, at most 7 days. 0 means 1 hour."""
+    unsigned: bool = False
+    """If true, requests have no signature. Cannot be combined with `secret`."""
+    headers: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False, hash=False)
+    """The HTTP headers of every request, such as the endpoint's credential. The values cannot be read back.
+
+    An empty value keeps the current one, unless the URL changes.
+    """
+    message_headers: Sequence[str] = ()
+    """The names of the HTTP headers that a message may set with `dwell-push-header-NAME`."""
 
 
 class QueueSettings(ScalarSettings, total=False):
@@ -167,6 +177,10 @@ def _convert(field: Any, value: Any, parameter: str) -> Any:
         return milliseconds(value, parameter)
     if field.enum_type:
         return 0 if value is None else number(EnumTypeWrapper(field.enum_type), value, parameter)
+    if field.message_type and field.message_type.GetOptions().map_entry:
+        return dict(value)
+    if field.name == "message_headers" and isinstance(value, str):
+        raise InvalidArgument(f"`{parameter}` must be a list of names (got {value!r})")
     if not field.message_type:
         if isinstance(value, bool) != (field.type == field.TYPE_BOOL):
             raise TypeError("booleans and integers are not interchangeable")

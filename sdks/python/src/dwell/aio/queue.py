@@ -53,9 +53,18 @@ class Queue(Inventory):
     def __init__(self, session: Session, name: str) -> None:
         super().__init__(session, name)
         self.name = name
+        self._push_secret = ""
 
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"
+
+    @property
+    def push_secret(self) -> str | None:
+        """The signing secret that the server generated for a `declare` or `update` on this handle, if any.
+
+        Save it, because it is returned only once. To replace one that was lost, set `PushSettings.secret`.
+        """
+        return self._push_secret or None
 
     # Queue management
 
@@ -74,6 +83,7 @@ class Queue(Inventory):
         response = (
             await self._session.cluster.call(methods.DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
         ).response
+        self._push_secret = response.push_secret or self._push_secret
         log_warnings("queue", self.name, response.warnings)
         return self
 
@@ -85,6 +95,7 @@ class Queue(Inventory):
         fields, names = queue_settings(settings)
         request = queues_pb2.UpdateQueueRequest(queue=self.name, settings=fields, fields=names)
         response = (await self._session.cluster.call(methods.UPDATE_QUEUE, request, Idempotency.IDEMPOTENT)).response
+        self._push_secret = response.push_secret or self._push_secret
         log_warnings("queue", self.name, response.warnings)
 
     async def delete(self, *, if_empty: bool = False, if_unused: bool = False) -> int:

@@ -31,6 +31,11 @@ class Queue:
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"
 
+    @property
+    def push_secret(self) -> str | None:
+        """The signing secret that the server generated, if any. See `dwell.aio.Queue.push_secret`."""
+        return self._inner.push_secret
+
     declare = blocking_chain(aio.Queue.declare)
     update = blocking(aio.Queue.update)
     delete = blocking(aio.Queue.delete)
