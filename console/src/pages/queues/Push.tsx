@@ -18,6 +18,8 @@ export function Push({ queue: { name, settings, counts, health, push_signed, pus
     Destination: <code>{push.url}</code>,
     Signature: push_signed ? signature : "None",
     Format: push.format && humanize(push.format),
+    Headers: Object.keys(push.headers ?? {}).join(", ") || undefined,
+    "Headers that messages may set": push.message_headers?.join(", ") || undefined,
     "Concurrent requests": push.concurrency,
     "Request timeout": push.timeout,
     "Maximum Retry-After": push.retry_after_max,
