@@ -43,7 +43,12 @@ pub(crate) fn normalized(name: &str) -> impl Iterator<Item = u8> {
 
 /// Returns whether a message header has Dwell's prefix but no meaning, as when it is misspelled.
 pub fn is_unknown(name: &str) -> bool {
-    is_extension(name) && !OPTIONS.contains(&name) && !REPLIES.contains(&name)
+    is_extension(name) && !known().any(|known| known == name)
+}
+
+/// Returns the message headers that have Dwell's prefix and a meaning.
+pub fn known() -> impl Iterator<Item = &'static str> {
+    OPTIONS.into_iter().chain(REPLIES)
 }
 
 /// Returns the remedy for a header that [is unknown](is_unknown).

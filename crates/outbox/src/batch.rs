@@ -1,7 +1,8 @@
 //! The rows that are sent together, and their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::error::Error;
 use crate::requests::Requests;
 use crate::row::Row;
 
@@ -13,6 +14,13 @@ pub(crate) const BATCH_ROWS_MAX: usize = 8000;
 pub(crate) struct Cursor {
     pub producer_id: String,
     pub next_sequence: u64,
+}
+
+impl Cursor {
+    pub fn decode(row: &tokio_postgres::Row) -> Result<Cursor, Error> {
+        let next_sequence = row.try_get::<_, i64>("next_sequence")?.cast_unsigned();
+        Ok(Cursor { producer_id: row.try_get("producer_id")?, next_sequence })
+    }
 }
 
 /// A journal entry with its rows. The requests depend only on this and the [`Cursor`].
@@ -31,6 +39,32 @@ impl Batch {
     }
 }
 
+/// The reason why rows wait.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Cause {
+    /// There is no room, which may pass by itself. Contains what fills the destination, if Dwell has said so.
+    Full(Option<String>),
+    /// A permission, a queue or an exchange is missing. Contains Dwell's error.
+    Refused(String),
+}
+
+/// The rows of a batch that start to wait for one destination.
+#[derive(Debug)]
+pub(crate) struct Wait {
+    pub ids: BTreeSet<i64>,
+    pub cause: Cause,
+}
+
+impl Wait {
+    /// Returns the error if the wait needs an operator.
+    pub fn refusal(&self) -> Option<&str> {
+        match &self.cause {
+            Cause::Refused(error) => Some(error),
+            Cause::Full(_) => None,
+        }
+    }
+}
+
 /// The results of a batch, by row ID. Rows that are not listed stay in the outbox.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
@@ -44,10 +78,8 @@ pub(crate) struct Results {
     pub superseded: Vec<i64>,
     /// The rows to set aside, with their errors.
     pub failed: Vec<(i64, String)>,
-    /// The destinations that had no room, each with its first waiting row.
-    pub full: BTreeMap<String, i64>,
-    /// What fills those destinations, if Dwell has said so.
-    pub explanations: BTreeMap<String, String>,
+    /// The rows that start to wait, by the value of their column `waits_for`.
+    pub waiting: BTreeMap<String, Wait>,
     /// The size of a publish request that was refused, but of which a part may succeed.
     pub refused_rows: Option<usize>,
     /// Whether a publish that committed late has returned missed rows to the outbox.
@@ -65,8 +97,8 @@ impl Results {
         self.positions.push((row.id, (sequence + 1).cast_signed()));
     }
 
-    /// Records that a row waits for room in its destination.
-    pub fn defer(&mut self, row: &Row) {
-        self.full.entry(row.destination()).or_insert(row.id);
+    /// Records that the row `id` waits for `destination`.
+    pub fn defer(&mut self, id: i64, destination: String, cause: Cause) {
+        self.waiting.entry(destination).or_insert(Wait { ids: BTreeSet::new(), cause }).ids.insert(id);
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct ClockOffset {
 }
 
 impl ClockOffset {
-    pub async fn measure_ms(&mut self, tables: &Tables, client: &Client) -> Result<i64, Error> {
+    pub async fn measure_ms(&mut self, tables: &Tables<'_>, client: &Client) -> Result<i64, Error> {
         let mut offset_ms = i64::MAX;
         for _ in 0..SAMPLES_MAX {
             let started = Instant::now();

@@ -1,163 +1,160 @@
-//! Connections to PostgreSQL, and the creation of the outbox.
+//! Connections to PostgreSQL, which take libpq's parameters and environment variables.
+
+mod driver;
+mod parameters;
+mod password_file;
+mod remedy;
+mod server;
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod verifier;
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::RemoteHandle;
-use tokio::sync::Notify;
-use tokio_postgres::config::{Host, SslMode};
-use tokio_postgres::{AsyncMessage, Client, Config};
-use tokio_postgres_rustls::MakeRustlsConnect;
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, Config, NoTls};
 
+use self::parameters::Parameters;
+use self::server::Server;
+use self::tls::Tls;
+use crate::connect_error::{Attempt, ConnectError};
 use crate::error::Error;
 
-/// The default time allowed for reaching each host.
+/// The default time allowed for connecting to each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The name of the PostgreSQL schema that holds an outbox.
-#[derive(Debug, Clone)]
-pub struct Schema(pub(crate) String);
-
-impl Schema {
-    /// Accepts 1 to 63 lowercase letters, digits and underscores.
-    pub fn new(name: &str) -> Result<Schema, Error> {
-        let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
-        if is_plain && (1..=63).contains(&name.len()) {
-            Ok(Schema(name.into()))
-        } else {
-            Err(Error::SchemaName(name.into()))
-        }
-    }
-
-    /// Returns the SQL that creates the outbox.
-    pub fn sql(&self) -> String {
-        include_str!("sql/schema.sql").replace("{schema}", &format!("\"{}\"", self.0))
-    }
-}
-
-/// The location of an outbox.
+/// The location of a database, and the credentials for it.
 pub struct Database {
+    servers: Vec<Server>,
     config: Config,
-    authority: Option<PathBuf>,
-    pub(crate) schema: Schema,
+    password_file: Option<PathBuf>,
+    tls: Tls,
+    connect_timeout: Duration,
 }
 
-/// A session, which closes on drop.
+/// A connection, which closes on drop.
 pub(crate) struct Connection {
     pub client: Client,
-    /// A signal that rows have been committed.
-    pub inserted: Arc<Notify>,
     _driver: RemoteHandle<()>,
 }
 
-impl Database {
-    /// Parses a connection URL. `authority` is a PEM file that replaces the system trust store.
-    ///
-    /// TLS always verifies the server's certificate and name. It is required unless the URL has `sslmode=disable`, or
-    /// the server is local and neither the URL nor `authority` asks for it.
-    pub fn new(url: &str, authority: Option<PathBuf>, schema: Schema) -> Result<Database, Error> {
-        // The driver does not know these modes, because it leaves verification to the TLS library.
-        let url = url.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
-        let mut config: Config = url.parse()?;
-        if config.get_ssl_mode() == SslMode::Prefer {
-            let is_plain = authority.is_none() && is_local(&config);
-            config.ssl_mode(if is_plain { SslMode::Disable } else { SslMode::Require });
-        }
-        if config.get_application_name().is_none() {
-            config.application_name("dwell-outbox");
-        }
-        if config.get_connect_timeout().is_none() {
-            config.connect_timeout(CONNECT_TIMEOUT);
-        }
-        Ok(Database { config, authority, schema })
-    }
-
-    /// Runs [`Schema::sql`] in one transaction.
-    pub async fn initialize(&self) -> Result<(), Error> {
-        let connection = self.connect().await?;
-        Ok(connection.client.batch_execute(&self.schema.sql()).await?)
-    }
-
-    pub(crate) async fn connect(&self) -> Result<Connection, Error> {
-        let (client, mut connection) = self.config.connect(self.tls()?).await?;
-        let inserted = Arc::new(Notify::new());
-        let (notify, schema) = (inserted.clone(), self.schema.0.clone());
+impl Connection {
+    /// Starts the task that does a new connection's I/O.
+    fn drive(
+        (client, connection): (Client, impl Future<Output = Result<(), tokio_postgres::Error>> + Send + 'static),
+    ) -> Connection {
         let drive = async move {
-            while let Some(message) = std::future::poll_fn(|context| connection.poll_message(context)).await {
-                match message {
-                    Ok(AsyncMessage::Notification(notice)) if notice.payload() == schema => notify.notify_one(),
-                    Ok(_) => {}
-                    Err(error) => {
-                        tracing::warn!(error = &error as &dyn std::error::Error, "lost the connection to PostgreSQL");
-                        break;
-                    }
-                }
+            if let Err(error) = connection.await {
+                tracing::warn!(error = &error as &dyn std::error::Error, "lost the connection to PostgreSQL");
             }
         };
         let (task, driver) = drive.remote_handle();
         tokio::spawn(task);
-        Ok(Connection { client, inserted, _driver: driver })
-    }
-
-    /// Reads the trusted certificates on each call, so that a rotation needs no restart.
-    fn tls(&self) -> Result<MakeRustlsConnect, Error> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.authority {
-            _ if self.config.get_ssl_mode() == SslMode::Disable => Vec::new(),
-            Some(path) => read_certificates(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
-        let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Error::Tls(error.to_string()))?;
-        let mut config = builder.with_root_certificates(roots).with_no_client_auth();
-        config.alpn_protocols = vec![b"postgresql".to_vec()];
-        Ok(MakeRustlsConnect::new(config))
+        Connection { client, _driver: driver }
     }
 }
 
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    match CertificateDer::pem_file_iter(path).and_then(|items| items.collect::<Result<Vec<_>, _>>()) {
-        Ok(found) if found.is_empty() => Err(Error::Tls(format!("{} has no PEM certificate", path.display()))),
-        result => result.map_err(|error| Error::Tls(format!("{}: {error}", path.display()))),
+impl Database {
+    /// Parses a URL or `keyword=value` pairs. As in libpq, variables such as `PGHOST` supply what is missing.
+    /// `authority` is a PEM file that replaces `sslrootcert`.
+    ///
+    /// TLS always verifies the server's certificate. It is required unless `sslmode` is `disable`, or the server is
+    /// local and no setting asks for it.
+    pub fn new(url: Option<&str>, authority: Option<PathBuf>) -> Result<Database, Error> {
+        let parameters = Parameters::read(url.unwrap_or_default().trim(), |name| std::env::var_os(name))?;
+        Ok(Database::with_parameters(&parameters, authority)?)
     }
-}
 
-fn is_local(config: &Config) -> bool {
-    let is_local_host = |host: &Host| match host {
-        Host::Tcp(name) => name == "localhost" || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()),
-        Host::Unix(_) => true,
-    };
-    config.get_hosts().iter().all(is_local_host) && config.get_hostaddrs().iter().all(IpAddr::is_loopback)
-}
+    fn with_parameters(parameters: &Parameters, authority: Option<PathBuf>) -> Result<Database, ConnectError> {
+        Ok(Database {
+            servers: Server::list(parameters)?,
+            config: driver::config(parameters)?,
+            password_file: parameters.file("passfile", ".pgpass"),
+            tls: Tls::new(parameters, authority)?,
+            connect_timeout: match parameters.number("connect_timeout")? {
+                None => CONNECT_TIMEOUT,
+                Some(0) => Duration::MAX,
+                Some(seconds) => Duration::from_secs(seconds.into()),
+            },
+        })
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_local_server_is_reached_without_tls_by_default() {
-        for (url, mode) in [
-            ("postgres://localhost/shop", SslMode::Disable),
-            ("postgres://127.0.0.1/shop?sslmode=verify-full", SslMode::Require),
-            ("postgres://localhost,db.example/shop", SslMode::Require),
-            ("host=localhost hostaddr=192.0.2.1", SslMode::Require),
-            ("postgres://db.example/shop?sslmode=disable", SslMode::Disable),
-        ] {
-            let database = Database::new(url, None, Schema::new("dwell").unwrap()).unwrap();
-            assert_eq!(database.config.get_ssl_mode(), mode, "{url}");
+    /// Connects to the first server that accepts writes.
+    ///
+    /// The driver's own loop over hosts is not used, because it has one password and one TLS mode for all of them, and
+    /// waits indefinitely for a server that has accepted the TCP connection.
+    pub(crate) async fn connect(&self) -> Result<Connection, Error> {
+        let mut attempts = Vec::new();
+        for server in &self.servers {
+            let addresses = server.resolve().await.unwrap_or_else(|error| {
+                attempts.push(Attempt { server: server.to_string(), cause: error.into(), remedy: None });
+                Vec::new()
+            });
+            for address in addresses {
+                match self.try_address(server, address).await? {
+                    Ok(connection) => return Ok(connection),
+                    Err(attempt) => attempts.push(attempt),
+                }
+            }
         }
+        Err(ConnectError::Failed(attempts).into())
     }
 
-    #[test]
-    fn a_schema_name_needs_no_escaping() {
-        assert!(Schema::new("shop_2").is_ok());
-        assert!(["", "a\"b", "Shop"].iter().all(|name| Schema::new(name).is_err()));
+    /// Connects to one address. The outer error is a fault in the local files, which no other server would avoid.
+    async fn try_address(
+        &self,
+        server: &Server,
+        address: Option<IpAddr>,
+    ) -> Result<Result<Connection, Attempt>, ConnectError> {
+        let config = self.config_for(server, address)?;
+        let tls = self.tls.is_used_for(server).then(|| self.tls.connector()).transpose()?;
+        let failed = |cause, remedy| Attempt { server: server.to_string(), cause, remedy };
+        let connect = async {
+            match tls {
+                Some((connector, verifier)) => {
+                    config.connect(connector).await.map(Connection::drive).map_err(|error| {
+                        let remedy = remedy::with_tls(&error, &verifier);
+                        failed(error.into(), remedy)
+                    })
+                }
+                None => config.connect(NoTls).await.map(Connection::drive).map_err(|error| {
+                    let remedy = remedy::without_tls(&error, server);
+                    failed(error.into(), remedy)
+                }),
+            }
+        };
+        let outcome = tokio::time::timeout(self.connect_timeout, connect).await;
+        Ok(outcome.unwrap_or_else(|_| {
+            let cause = format!("no response within the `connect_timeout` of {:?}", self.connect_timeout);
+            Err(failed(cause.into(), None))
+        }))
+    }
+
+    /// Returns the driver's configuration for one address. Reads the password file on each call, so that a rotation
+    /// needs no restart.
+    fn config_for(&self, server: &Server, address: Option<IpAddr>) -> Result<Config, ConnectError> {
+        let mut config = self.config.clone();
+        config.host(&server.host).port(server.port);
+        config.ssl_mode(if self.tls.is_used_for(server) { SslMode::Require } else { SslMode::Disable });
+        if let Some(address) = address {
+            config.hostaddr(address);
+        }
+        if let (None, Some(path)) = (config.get_password(), &self.password_file) {
+            let port = server.port.to_string();
+            let database = config.get_dbname().unwrap_or_default();
+            let user = config.get_user().unwrap_or_default();
+            if let Some(password) =
+                password_file::look_up(path, [server.name_in_password_file(), &port, database, user])?
+            {
+                config.password(password);
+            }
+        }
+        Ok(config)
     }
 }

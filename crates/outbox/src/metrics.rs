@@ -1,13 +1,19 @@
 //! The relay's Prometheus metrics and health check.
 
+use std::sync::Arc;
+use std::time::Instant;
+
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
 use dwell_metrics::RegistryExt as _;
+use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Registry, TextEncoder};
 use tokio::net::TcpListener;
 
-/// The metrics of one relay.
+use crate::health::Health;
+
+/// The metrics and the health of one relay.
 #[derive(Clone)]
 pub struct Metrics {
     registry: Registry,
@@ -15,6 +21,7 @@ pub struct Metrics {
     pub(crate) lag_seconds: IntGauge,
     pub(crate) rows: IntCounterVec,
     pub(crate) errors: IntCounter,
+    pub(crate) health: Arc<Mutex<Health>>,
 }
 
 impl Metrics {
@@ -32,18 +39,28 @@ impl Metrics {
                 &["applied", "missed", "failed"],
             )?,
             errors: registry.counter("dwell_outbox_errors_total", "Errors after which the relay reconnected.")?,
+            health: Arc::default(),
             registry,
         })
     }
 
-    /// Serves `/metrics` and `/healthz` until the future is dropped.
+    /// Serves `/metrics` and `/healthz` until the future is dropped. The latter answers 503 with one line per problem.
     pub async fn serve(&self, listener: TcpListener) -> std::io::Result<()> {
         let registry = self.registry.clone();
         let scrape = move || {
             let text = TextEncoder::new().encode_to_string(&registry.gather());
             std::future::ready(text.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR))
         };
-        let router = Router::new().route("/metrics", get(scrape)).route("/healthz", get(|| async { "ok\n" }));
+        let health = self.health.clone();
+        let check = move || {
+            let problems = health.lock().problems(Instant::now());
+            std::future::ready(if problems.is_empty() {
+                (StatusCode::OK, "ok\n".to_owned())
+            } else {
+                (StatusCode::SERVICE_UNAVAILABLE, problems.join("\n") + "\n")
+            })
+        };
+        let router = Router::new().route("/metrics", get(scrape)).route("/healthz", get(check));
         axum::serve(listener, router).await
     }
 }

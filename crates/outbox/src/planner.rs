@@ -35,11 +35,11 @@ pub(crate) struct Planner {
 }
 
 impl Planner {
-    /// Creates a planner for an outbox in which rows wait for the `full` destinations.
-    pub fn new(full: Vec<String>) -> Planner {
+    /// Creates a planner for an outbox in which rows wait for `destinations`.
+    pub fn new(destinations: Vec<String>) -> Planner {
         Planner {
             clock: ClockOffset::default(),
-            waiting: Waiting::new(full, Instant::now()),
+            waiting: Waiting::new(destinations, Instant::now()),
             request_rows: REQUEST_ROWS_MAX,
             read_rows: READ_ROWS_MIN,
             ahead: Vec::new(),
@@ -48,13 +48,13 @@ impl Planner {
         }
     }
 
-    /// Returns the time until a full destination is tried again, if there is one.
+    /// Returns the time until waiting rows are tried again, if there are any.
     pub fn retry_in(&self) -> Option<Duration> {
         self.waiting.next_retry().map(|at| at.saturating_duration_since(Instant::now()))
     }
 
     /// Returns the next batch, or `None` if no row can be sent now.
-    pub async fn next_batch(&mut self, tables: &Tables, client: &Client) -> Result<Option<Batch>, Error> {
+    pub async fn next_batch(&mut self, tables: &Tables<'_>, client: &Client) -> Result<Option<Batch>, Error> {
         let mut rows = self.next_rows(tables).await?;
         let request_rows = replace(&mut self.request_rows, REQUEST_ROWS_MAX);
         let fitting = Requests::new(&rows, request_rows).rows;
@@ -64,7 +64,7 @@ impl Planner {
         Ok((!rows.is_empty()).then_some(Batch { rows, request_rows, clock_offset_ms }))
     }
 
-    async fn next_rows(&mut self, tables: &Tables) -> Result<Vec<Row>, Error> {
+    async fn next_rows(&mut self, tables: &Tables<'_>) -> Result<Vec<Row>, Error> {
         if !self.ahead.is_empty() {
             return Ok(take(&mut self.ahead));
         }
@@ -89,7 +89,7 @@ impl Planner {
     }
 
     /// Makes some waiting rows ready again if it is their turn, and returns their number.
-    async fn resume_waiting(&mut self, tables: &Tables) -> Result<usize, Error> {
+    async fn resume_waiting(&mut self, tables: &Tables<'_>) -> Result<usize, Error> {
         let retry = take(&mut self.is_retry_next).then(|| self.waiting.start_retry(Instant::now())).flatten();
         let Some((destination, rows)) = retry else { return Ok(0) };
         let resumed = tables.resume(&destination, rows).await?;
@@ -100,7 +100,7 @@ impl Planner {
     }
 
     /// Reads the rows that follow `batch`, if they are likely to be next.
-    pub async fn read_ahead(&mut self, tables: &Tables, batch: &Batch) -> Result<(), Error> {
+    pub async fn read_ahead(&mut self, tables: &Tables<'_>, batch: &Batch) -> Result<(), Error> {
         if self.ahead.is_empty() && self.retry_in().is_none() && self.read_rows > READ_ROWS_MIN {
             self.ahead = tables.first_rows(&batch.rows, self.read_rows).await?;
             self.read_rows = rows_after(self.ahead.len());
@@ -110,7 +110,8 @@ impl Planner {
 
     /// Takes in the results of `batch`.
     pub fn adapt(&mut self, batch: &Batch, results: &Results) {
-        self.left_over = batch.rows.len() - results.removed() - results.full.len();
+        let waiting: usize = results.waiting.values().map(|wait| wait.ids.len()).sum();
+        self.left_over = batch.rows.len() - results.removed() - waiting;
         if results.removed() < batch.rows.len() || results.has_requeued {
             self.ahead.clear();
         }
@@ -119,9 +120,8 @@ impl Planner {
             // Reading ahead would be wasted until the cause is found.
             self.read_rows = READ_ROWS_MIN;
         }
-        for (destination, id) in &results.full {
-            let explanation = results.explanations.get(destination).map(String::as_str);
-            self.waiting.record_full(destination, *id, explanation, Instant::now());
+        for (destination, wait) in &results.waiting {
+            self.waiting.record(destination, wait, Instant::now());
         }
     }
 }

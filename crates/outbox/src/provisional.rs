@@ -7,6 +7,7 @@ use dwell_client::Client;
 
 use crate::batch::Cursor;
 use crate::error::Error;
+use crate::session::{Session, Statement};
 use crate::tables::Tables;
 
 /// Returns whether to keep the rows of a batch that has just brought a producer to `next_sequence`.
@@ -16,9 +17,9 @@ pub(crate) async fn is_provisional(client: &Client, producer_id: &str, next_sequ
 }
 
 /// Returns whether Dwell lacks any provisional row, because it is a later restore.
-pub(crate) async fn is_any_lost(tables: &Tables, client: &Client) -> Result<bool, Error> {
+pub(crate) async fn is_any_lost(session: &Session, client: &Client) -> Result<bool, Error> {
     let mut previous: Option<String> = None;
-    while let Some(sent) = tables.last_provisional(previous.as_deref()).await? {
+    while let Some(sent) = last_position(session, previous).await? {
         if client.producer(&sent.producer_id).await?.next_sequence < sent.next_sequence {
             return Ok(true);
         }
@@ -28,18 +29,24 @@ pub(crate) async fn is_any_lost(tables: &Tables, client: &Client) -> Result<bool
 }
 
 /// Returns the rows that Dwell has lost to the outbox, and deletes the others unless the namespace is still paused.
-pub(crate) async fn release(tables: &Tables, client: &Client, cursor: &Cursor) -> Result<(), Error> {
+pub(crate) async fn release(tables: &Tables<'_>, client: &Client, cursor: &Cursor) -> Result<(), Error> {
     let mut previous: Option<String> = None;
-    while let Some(sent) = tables.last_provisional(previous.as_deref()).await? {
+    while let Some(sent) = last_position(tables.session, previous).await? {
         let Progress { is_paused, next_sequence } = Progress::read(client, &sent.producer_id).await?;
         let stored = Cursor { producer_id: sent.producer_id, next_sequence };
-        // Even a release of no rows fires the outbox's trigger, which would keep waking the relay.
         if !is_paused || stored.next_sequence < sent.next_sequence {
             while tables.release_provisional(cursor, &stored, is_paused).await? {}
         }
         previous = Some(stored.producer_id);
     }
     Ok(())
+}
+
+/// Returns the position after the last provisional row of the producer whose ID precedes `before`, or is the last.
+async fn last_position(session: &Session, before: Option<String>) -> Result<Option<Cursor>, Error> {
+    let sql = "SELECT producer_id, next_sequence FROM outbox_provisional WHERE producer_id < $1 OR $1 IS NULL
+        ORDER BY producer_id DESC, next_sequence DESC LIMIT 1";
+    session.transact(vec![Statement::new(sql).bind(before)]).await?.first().map(Cursor::decode).transpose()
 }
 
 /// The state of a producer and its namespace in Dwell.

@@ -17,6 +17,8 @@ const SPLIT: usize = 32;
 pub(crate) enum Refusal {
     /// Other rows of the request may succeed on their own.
     SomeRows,
+    /// Like [`Refusal::SomeRows`], but the cause is a permission, a queue or an exchange that an operator can add.
+    Lacking,
     /// The namespace has reached a quota or a watermark.
     NoRoom,
     /// An earlier relay abandoned the request, for a reason that no longer applies.
@@ -30,13 +32,13 @@ impl Refusal {
             | ErrorReason::InvalidRequest
             | ErrorReason::BatchTooLarge
             | ErrorReason::RequestTooLarge
-            | ErrorReason::QueueNotFound
             | ErrorReason::QueueFull
             | ErrorReason::QueueOwned
             | ErrorReason::InDelayQueue
-            | ErrorReason::ExchangeNotFound
-            | ErrorReason::ExchangeInternal
-            | ErrorReason::PermissionDenied => Some(Refusal::SomeRows),
+            | ErrorReason::ExchangeInternal => Some(Refusal::SomeRows),
+            ErrorReason::PermissionDenied | ErrorReason::QueueNotFound | ErrorReason::ExchangeNotFound => {
+                Some(Refusal::Lacking)
+            }
             ErrorReason::LimitReached | ErrorReason::OutOfSpace => Some(Refusal::NoRoom),
             ErrorReason::SequenceReused => Some(Refusal::AlreadySkipped),
             _ => None,
@@ -55,33 +57,36 @@ pub(crate) struct Culprits<'a> {
 
 impl Culprits<'_> {
     /// Returns the `rows` that are found to cause errors like `error`, as IDs with their own errors.
-    pub async fn find(&self, error: &Error, rows: &[&Row]) -> Result<BTreeMap<i64, String>, Error> {
+    pub async fn find(&self, error: &Error, rows: &[&Row]) -> Result<BTreeMap<i64, Error>, Error> {
         let named = |key: &str| error.failure().and_then(|failure| failure.metadata.get(key));
         Ok(match error.reason() {
             Some(ErrorReason::InvalidField | ErrorReason::PermissionDenied) => self.invalid_or_forbidden(rows).await?,
             Some(ErrorReason::QueueNotFound) => {
                 let mut missing = self.missing_queues(rows).await;
-                missing.extend(named("queue").map(|queue| (queue, error.to_string())));
+                missing.extend(named("queue").map(|queue| (queue, error.clone())));
                 rows.iter().filter_map(|row| Some((row.id, missing.get(row.queue.as_ref()?)?.clone()))).collect()
             }
             Some(ErrorReason::ExchangeNotFound) => {
                 let rows =
                     rows.iter().filter(|row| row.exchange.is_some() && row.exchange.as_ref() == named("exchange"));
-                rows.map(|row| (row.id, error.to_string())).collect()
+                rows.map(|row| (row.id, error.clone())).collect()
             }
             _ => BTreeMap::new(),
         })
     }
 
-    async fn invalid_or_forbidden(&self, rows: &[&Row]) -> Result<BTreeMap<i64, String>, Error> {
-        let (mut found, mut suspects) = (BTreeMap::new(), Vec::from_iter(rows.chunks(REQUEST_ROWS_MAX)));
+    async fn invalid_or_forbidden(&self, rows: &[&Row]) -> Result<BTreeMap<i64, Error>, Error> {
+        let mut found = BTreeMap::new();
+        let mut suspects = Vec::from_iter(rows.chunks(REQUEST_ROWS_MAX));
         while !suspects.is_empty() {
             let parts = suspects.split_off(suspects.len().saturating_sub(CONCURRENCY));
-            let errors = join_all(parts.iter().map(|part| self.dry_run(part))).await;
+            let publish = |part: &[&Row]| part.iter().map(|row| row.to_message(self.clock_offset_ms)).collect();
+            let requests = parts.iter().map(|part| SequencedRequest::Publish(publish(part)));
+            let errors = join_all(requests.map(|request| dry_run(self.client, &self.refused, request))).await;
             for (part, error) in parts.into_iter().zip(errors) {
                 match (part, error?) {
                     (_, None) => {}
-                    ([row], Some(error)) => found.extend([(row.id, error.to_string())]),
+                    ([row], Some(error)) => found.extend([(row.id, error)]),
                     (_, Some(_)) => suspects.extend(part.chunks(part.len().div_ceil(SPLIT))),
                 }
             }
@@ -89,30 +94,34 @@ impl Culprits<'_> {
         Ok(found)
     }
 
-    /// Returns the error for which Dwell finds `rows` invalid or forbidden, if any. It checks that first, and then
-    /// ignores the request, because its sequence number is used up.
-    async fn dry_run(&self, rows: &[&Row]) -> Result<Option<Error>, Error> {
-        // The producer never has this position, so the request has no effect even if a restore frees its number.
-        let producer = ProducerSequence { previous_position: "dry run".into(), ..self.refused.clone() };
-        let messages = rows.iter().map(|row| row.to_message(self.clock_offset_ms)).collect();
-        match self.client.send_sequenced(producer, SequencedRequest::Publish(messages)).await {
-            Err(error) if matches!(Refusal::of(&error), Some(Refusal::SomeRows)) => Ok(Some(error)),
-            Err(error) if Refusal::of(&error).is_none() => Err(error),
-            _ => Ok(None),
-        }
-    }
-
     /// Returns the queues of `rows` that are known not to exist, with their errors.
-    async fn missing_queues<'a>(&self, rows: &[&'a Row]) -> BTreeMap<&'a String, String> {
+    async fn missing_queues<'a>(&self, rows: &[&'a Row]) -> BTreeMap<&'a String, Error> {
         let queues: BTreeSet<&String> = rows.iter().filter_map(|row| row.queue.as_ref()).collect();
         let mut missing = BTreeMap::new();
         for queues in Vec::from_iter(queues).chunks(CONCURRENCY) {
             let results = join_all(queues.iter().map(|queue| self.client.describe_queue(*queue))).await;
             for (queue, result) in queues.iter().zip(results) {
                 let error = result.err().filter(|error| error.reason() == Some(ErrorReason::QueueNotFound));
-                missing.extend(error.map(|error| (*queue, error.to_string())));
+                missing.extend(error.map(|error| (*queue, error)));
             }
         }
         missing
+    }
+}
+
+/// Returns the error for which Dwell finds `request` invalid or forbidden, if any. It checks that first, and then ignores
+/// the request, because the sequence number `used` is used up.
+pub(crate) async fn dry_run(
+    client: &Client,
+    used: &ProducerSequence,
+    request: SequencedRequest,
+) -> Result<Option<Error>, Error> {
+    // The producer never has this position, so the request has no effect even if a restore frees its number.
+    let producer = ProducerSequence { previous_position: "dry run".into(), ..used.clone() };
+    let Err(error) = client.send_sequenced(producer, request).await else { return Ok(None) };
+    match Refusal::of(&error) {
+        Some(Refusal::SomeRows | Refusal::Lacking) => Ok(Some(error)),
+        Some(Refusal::NoRoom | Refusal::AlreadySkipped) => Ok(None),
+        None => Err(error),
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Stage<'a> {
 pub(crate) struct Requests<'a> {
     pub stages: Vec<Stage<'a>>,
     pub count: usize,
-    /// The number of leading rows that are covered, including invalid ones.
+    /// The number of leading rows that are covered.
     pub rows: usize,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Requests<'a> {
                 requests.stage(index).mutations.push(row);
                 requests.count += 1;
                 by_id.insert(id, (index, false));
-            } else if row.is_publish() {
+            } else {
                 let index = previous.max(by_group.get(group).copied().unwrap_or_default());
                 let starts_request = requests.stage(index).publishes.len().is_multiple_of(request_rows);
                 requests.stage(index).publishes.push(row);

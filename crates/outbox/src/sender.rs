@@ -3,32 +3,26 @@
 //! Two relays may send the same batch at once, and must then make the same requests. Whether a request is sent therefore
 //! depends only on outcomes that Dwell has stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 
 use dwell_client::{
     Client, Error, ErrorReason, Mutation, MutationOutcome, ProducerSequence, PublishOutcome, SequencedOutcome,
-    SequencedRequest,
+    SequencedRequest, Target,
 };
 use dwell_proto::enums::ApiEnum as _;
 
-use crate::batch::{Batch, Cursor, Results};
-use crate::refusal::{Culprits, Refusal};
+use crate::batch::{Batch, Cause, Cursor, Results};
+use crate::refusal::{Culprits, Refusal, dry_run};
 use crate::requests::are_related;
-use crate::row::{Action, Row};
+use crate::row::{Row, recall_destination};
 
 /// Sends a batch. After an error, any part of it may have been applied, so it must be sent again.
 pub(crate) async fn send(client: &Client, cursor: &Cursor, batch: &Batch) -> Result<Results, Error> {
-    let mut results = Results { next_sequence: cursor.next_sequence, ..Results::default() };
-    for row in &batch.rows {
-        if let Action::Invalid(reason) = &row.action {
-            results.failed.push((row.id, reason.to_string()));
-        }
-    }
+    let results = Results { next_sequence: cursor.next_sequence, ..Results::default() };
     let mut sender = Sender { client, cursor, batch, results, rejected: BTreeMap::new(), missed: Vec::new() };
     for stage in batch.requests().stages {
-        sender.mutate(&stage.mutations).await?;
-        if sender.publish(&stage.publishes).await?.is_break() {
+        if sender.mutate(&stage.mutations).await?.is_break() || sender.publish(&stage.publishes).await?.is_break() {
             break;
         }
     }
@@ -41,16 +35,33 @@ struct Sender<'a> {
     cursor: &'a Cursor,
     batch: &'a Batch,
     results: Results,
-    /// The rows for which a queue had no room, by queue.
-    rejected: BTreeMap<String, Vec<&'a Row>>,
+    /// The rows for which a queue had no room, each with what fills it, by queue.
+    rejected: BTreeMap<String, Vec<(&'a Row, String)>>,
     /// The missed rows that are not superseded.
     missed: Vec<&'a Row>,
 }
 
 impl<'a> Sender<'a> {
-    /// Sends recalls and reschedules at once. None stays in the outbox, so none can be overtaken.
-    async fn mutate(&mut self, rows: &[&'a Row]) -> Result<(), Error> {
-        let (batch, mut pipeline, mut sent) = (self.batch, self.client.pipeline(), Vec::new());
+    /// Sends recalls and reschedules, and stops where later rows could overtake one that stays in the outbox.
+    async fn mutate(&mut self, mut unsent: &[&'a Row]) -> Result<ControlFlow<()>, Error> {
+        while !unsent.is_empty() {
+            let mut seen = HashSet::new();
+            let unrelated = unsent.iter().take_while(|row| seen.insert(&row.message.message_id)).count();
+            let (rows, rest) = unsent.split_at(unrelated);
+            if self.mutate_unrelated(rows).await?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+            unsent = rest;
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Sends the recalls and reschedules of different messages at once.
+    async fn mutate_unrelated(&mut self, rows: &[&'a Row]) -> Result<ControlFlow<()>, Error> {
+        let batch = self.batch;
+        let mut pipeline = self.client.pipeline();
+        let mut sent = Vec::new();
+        let mut flow = ControlFlow::Continue(());
         for &row in rows {
             let producer = self.next_number(row);
             pipeline.push(producer.clone(), row.to_mutation(batch.clock_offset_ms));
@@ -63,9 +74,12 @@ impl<'a> Sender<'a> {
                 result = self.client.send_sequenced(producer.clone(), row.to_mutation(batch.clock_offset_ms)).await;
             }
             let outcome = self.make_final(producer.clone(), result).await?;
+            if !matches!(&outcome, SequencedOutcome::Mutated(mutation) if mutation.holding_queue().is_none()) {
+                flow = ControlFlow::Break(());
+            }
             self.record(producer, &[row], &[], outcome).await?;
         }
-        Ok(())
+        Ok(flow)
     }
 
     /// Sends the publishes in order, and stops where later ones would overtake rows that stay in the outbox.
@@ -93,7 +107,8 @@ impl<'a> Sender<'a> {
     }
 
     fn next_number(&mut self, first: &Row) -> ProducerSequence {
-        let (producer_id, sequence) = (self.cursor.producer_id.clone(), self.results.next_sequence);
+        let producer_id = self.cursor.producer_id.clone();
+        let sequence = self.results.next_sequence;
         self.results.next_sequence += 1;
         ProducerSequence { producer_id, sequence, position: format!("row {}", first.id).into(), ..Default::default() }
     }
@@ -130,7 +145,10 @@ impl<'a> Sender<'a> {
                     self.record_publish(&producer, row, outcome);
                 }
             }
-            SequencedOutcome::Mutated(mutation) => self.record_mutation(&producer, rows[0], &mutation),
+            SequencedOutcome::Mutated(mutation) => match mutation.holding_queue() {
+                Some(queue) => self.record_held(&producer, rows[0], queue).await?,
+                None => self.record_mutation(&producer, rows[0], &mutation),
+            },
             SequencedOutcome::Refused(error) => self.record_refusal(producer, rows, unsent, &error).await?,
         }
         Ok(())
@@ -144,8 +162,7 @@ impl<'a> Sender<'a> {
                 self.results.superseded.extend(self.missed.extract_if(.., |it| row.may_match(it)).map(|it| it.id));
             }
             Err(Error::Rejected { queue, explanation }) => {
-                self.results.explanations.insert(row.destination(), explanation);
-                self.rejected.entry(queue).or_default().push(row);
+                self.rejected.entry(queue).or_default().push((row, explanation))
             }
             Err(error) => self.results.failed.push((row.id, error.to_string())),
         }
@@ -155,15 +172,6 @@ impl<'a> Sender<'a> {
         if mutation.has_more {
             let error = "too many messages have this ID; change the rest with `dwell recall` or `dwell reschedule`";
             self.results.failed.push((row.id, error.into()));
-            return;
-        }
-        // Unlike a missed row, this one leaves a message that will be delivered, so it stays until someone deletes it.
-        if let Some(queue) = mutation.holding_queue() {
-            let error = format!(
-                "a delayed exchange holds the message, and it was not changed; to change it for all its destinations, \
-                 insert the row again with the queue `{queue}`, where the relay needs the recall permission"
-            );
-            self.results.failed.push((row.id, error));
             return;
         }
         self.results.record_position(row, producer.sequence);
@@ -178,6 +186,34 @@ impl<'a> Sender<'a> {
         }
     }
 
+    /// Records that a message in the holding queue of a delayed exchange was not changed, and will be delivered.
+    async fn record_held(&mut self, producer: &ProducerSequence, row: &Row, queue: &str) -> Result<(), Error> {
+        let recall = SequencedRequest::Recall(Target::message_id(queue, &row.message.message_id));
+        match dry_run(self.client, producer, recall).await? {
+            Some(error) => self.results.defer(row.id, recall_destination(queue), Cause::Refused(error.to_string())),
+            // The permission may have been granted after the attempt.
+            None if row.was_refused => self.results.defer(row.id, recall_destination(queue), Cause::Full(None)),
+            None => {
+                let error = format!(
+                    "a delayed exchange holds the message, and it was not changed; to change it for all its \
+                     destinations, set the row's queue to `{queue}`"
+                );
+                self.results.failed.push((row.id, error));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a row that Dwell has refused wait, or sets it aside.
+    fn record_error(&mut self, row: &Row, error: &Error) {
+        let is_denied = error.reason() == Some(ErrorReason::PermissionDenied);
+        let destination = if is_denied { row.denied_destination() } else { row.destination() };
+        match Refusal::of(error) {
+            Some(Refusal::Lacking) => self.results.defer(row.id, destination, Cause::Refused(error.to_string())),
+            _ => self.results.failed.push((row.id, error.to_string())),
+        }
+    }
+
     async fn record_refusal(
         &mut self,
         refused: ProducerSequence,
@@ -186,22 +222,26 @@ impl<'a> Sender<'a> {
         error: &Error,
     ) -> Result<(), Error> {
         match Refusal::of(error) {
-            Some(Refusal::AlreadySkipped) if rows[0].is_mutation() => {
-                let error =
-                    "Dwell refused the row before the relay restarted, but might accept it now; insert it again";
-                self.results.failed.push((rows[0].id, error.into()));
-            }
-            _ if rows[0].is_mutation() => self.results.failed.push((rows[0].id, error.to_string())),
             Some(Refusal::AlreadySkipped) => {}
-            Some(Refusal::NoRoom) => rows.iter().for_each(|row| self.results.defer(row)),
+            Some(Refusal::NoRoom) => {
+                for row in rows {
+                    self.results.defer(row.id, row.destination(), Cause::Full(Some(error.to_string())));
+                }
+            }
+            _ if rows[0].is_mutation() => self.record_error(rows[0], error),
             _ => {
                 let search = Culprits { client: self.client, refused, clock_offset_ms: self.batch.clock_offset_ms };
-                let mut culprits = search.find(error, &[rows, unsent].concat()).await?;
+                let suspects = [rows, unsent].concat();
+                let mut culprits = search.find(error, &suspects).await?;
                 if let [row] = rows {
-                    culprits.insert(row.id, error.to_string());
+                    culprits.insert(row.id, error.clone());
                 }
                 self.results.refused_rows = culprits.is_empty().then_some(rows.len());
-                self.results.failed.extend(culprits);
+                for row in suspects {
+                    if let Some(error) = culprits.get(&row.id) {
+                        self.record_error(row, error);
+                    }
+                }
             }
         }
         Ok(())
@@ -212,10 +252,10 @@ impl<'a> Sender<'a> {
         for (queue, rows) in std::mem::take(&mut self.rejected) {
             // If the relay cannot see the limits, waiting is the safe choice.
             let settings = self.client.describe_queue(queue).await.ok().and_then(|queue| queue.settings);
-            for row in rows {
+            for (row, explanation) in rows {
                 match settings.as_ref().and_then(|settings| row.exceeded_limit(settings)) {
                     Some(error) => self.results.failed.push((row.id, error)),
-                    None => self.results.defer(row),
+                    None => self.results.defer(row.id, row.destination(), Cause::Full(Some(explanation))),
                 }
             }
         }

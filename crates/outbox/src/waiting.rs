@@ -1,11 +1,11 @@
-//! Decides when to retry the rows that wait for a full destination, and how many.
+//! Decides when to retry the rows that wait for a destination, and how many.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::batch::BATCH_ROWS_MAX;
+use crate::batch::{BATCH_ROWS_MAX, Cause, Wait};
 
-/// The time after which a full destination is tried again. It doubles while the destination accepts nothing.
+/// The time after which a destination is tried again. It doubles while the destination accepts nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -16,7 +16,7 @@ struct Retry {
     at: Instant,
     rows: usize,
     pause: Duration,
-    /// The first row that the destination rejected when it was last full.
+    /// The first row that the destination did not accept at the last attempt.
     rejected_id: Option<i64>,
 }
 
@@ -36,7 +36,7 @@ impl Waiting {
         self.0.values().map(|retry| retry.at).min()
     }
 
-    /// Returns the destination that is most overdue, and the number of rows to try. Unless it turns out to be full, it
+    /// Returns the destination that is most overdue, and the number of rows to try. Unless they have to wait again, it
     /// is due again at once, with twice as many.
     pub fn start_retry(&mut self, now: Instant) -> Option<(String, usize)> {
         let (destination, retry) = self.0.iter_mut().filter(|it| it.1.at <= now).min_by_key(|it| it.1.at)?;
@@ -45,14 +45,23 @@ impl Waiting {
         Some((destination.clone(), rows))
     }
 
-    /// Records that a destination had no room for the row `id`.
-    pub fn record_full(&mut self, destination: &str, id: i64, explanation: Option<&str>, now: Instant) {
+    /// Records that a destination did not accept some rows.
+    pub fn record(&mut self, destination: &str, wait: &Wait, now: Instant) {
         let retry = self.0.entry(destination.to_owned()).or_insert(Retry::new(now));
-        let is_stuck = retry.rejected_id.replace(id) == Some(id);
-        (retry.pause, retry.rows) =
-            if is_stuck { (PAUSE_MAX.min(2 * retry.pause), 1) } else { (PAUSE_MIN, retry.rows.div_ceil(4)) };
+        let was_slowest = retry.pause == PAUSE_MAX;
+        let first_id = wait.ids.first().copied();
+        if std::mem::replace(&mut retry.rejected_id, first_id) == first_id {
+            retry.pause = PAUSE_MAX.min(2 * retry.pause);
+            retry.rows = 1;
+        } else {
+            retry.pause = PAUSE_MIN;
+            retry.rows = retry.rows.div_ceil(4);
+        }
         retry.at = now + retry.pause;
-        if retry.pause == PAUSE_MAX {
+        if let Cause::Full(explanation) = &wait.cause
+            && retry.pause == PAUSE_MAX
+            && !was_slowest
+        {
             tracing::warn!(%destination, explanation, "rows are waiting for a full queue, a quota or disk space");
         }
     }
@@ -73,7 +82,7 @@ mod tests {
         let mut waiting = Waiting::new(vec!["q".into()], now);
         assert_eq!([(); 4].map(|()| waiting.start_retry(now).unwrap().1), [1, 2, 4, 8]);
         for (pause, rows) in [(PAUSE_MIN, 4), (2 * PAUSE_MIN, 1), (4 * PAUSE_MIN, 1)] {
-            waiting.record_full("q", 7, None, now);
+            waiting.record("q", &Wait { ids: [7].into(), cause: Cause::Full(None) }, now);
             assert_eq!(waiting.start_retry(now + pause / 2), None);
             assert_eq!(waiting.start_retry(now + pause), Some(("q".into(), rows)));
         }

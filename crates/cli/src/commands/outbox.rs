@@ -16,10 +16,11 @@ pub struct OutboxArguments {
     command: Option<OutboxCommand>,
     /// PostgreSQL connection URL, such as postgres://user:password@host/database
     ///
-    /// The connection uses TLS and verifies the server, unless the server is local or the URL has `sslmode=disable`.
+    /// The URL takes libpq's parameters, and variables such as PGHOST and PGPASSWORD supply what it omits. The
+    /// connection uses TLS and verifies the server, unless the server is local or `sslmode` is `disable`.
     #[arg(long, global = true, value_name = "URL", env = "DWELL_OUTBOX_DATABASE_URL", hide_env_values = true)]
     database_url: Option<String>,
-    /// CA certificates (PEM) for verifying PostgreSQL [default: the system trust store]
+    /// CA certificates (PEM) for verifying PostgreSQL [default: `sslrootcert`, or the system trust store]
     #[arg(long, global = true, value_name = "FILE", env = "DWELL_OUTBOX_DATABASE_CA")]
     database_ca: Option<PathBuf>,
     /// PostgreSQL schema of the outbox; use one for each namespace
@@ -28,7 +29,10 @@ pub struct OutboxArguments {
     /// Address for /metrics and /healthz
     #[arg(long, value_name = "ADDRESS", env = "DWELL_OUTBOX_METRICS_LISTEN", default_value = "127.0.0.1:7690")]
     metrics_listen: SocketAddr,
-    /// Exit when the outbox is empty or on the first error, and serve no metrics
+    /// Relay the rows that are committed now, then exit
+    ///
+    /// Fails on the first error, and if a row was set aside or lacks a permission, a queue or an exchange. Serves no
+    /// metrics.
     #[arg(long)]
     until_empty: bool,
     /// Log format
@@ -38,12 +42,17 @@ pub struct OutboxArguments {
 
 #[derive(Debug, Subcommand)]
 enum OutboxCommand {
-    /// Print the SQL that creates the outbox, or apply it
+    /// Print the SQL that creates or upgrades the outbox, or apply it
     Init {
-        /// Run the SQL in the database; this is safe to repeat
+        /// Run the SQL in the database; a current outbox is neither changed nor locked
         #[arg(long)]
         apply: bool,
     },
+    /// Return the failed rows to the outbox, in order and with their original due times
+    ///
+    /// Deletes a row instead if a later row has recalled its message. Fails if rows stay in outbox_failed, because they
+    /// are invalid or would undo a later row.
+    Retry,
     /// Stop expecting a relay for an outbox that is no longer in use
     ///
     /// Removes the outbox from `dwell status` and the console until a relay reports it again. Deletes no rows or messages.
@@ -65,7 +74,7 @@ async fn run_with_database(_: &GlobalArguments, _: OutboxArguments) -> anyhow::R
 #[cfg(feature = "outbox")]
 async fn run_with_database(global: &GlobalArguments, arguments: OutboxArguments) -> anyhow::Result<()> {
     use anyhow::Context as _;
-    use dwell_outbox::{Database, Metrics, Relay, Schema};
+    use dwell_outbox::{Database, Metrics, Relay, Retried, Schema};
     use serde_json::json;
 
     use crate::output;
@@ -77,23 +86,36 @@ async fn run_with_database(global: &GlobalArguments, arguments: OutboxArguments)
     if let Some(OutboxCommand::Init { apply: false }) = command {
         return output::print(global.output, schema.sql().trim_end(), json!({ "sql": schema.sql() }));
     }
-    let url = database_url.context("no database is set; use --database-url or DWELL_OUTBOX_DATABASE_URL")?;
-    let database = Database::new(url.trim(), database_ca, schema)?;
+    let database = Database::new(database_url.as_deref(), database_ca)?;
     if let Some(OutboxCommand::Init { apply: true }) = command {
-        database.initialize().await?;
+        schema.initialize(&database).await?;
         return output::print(global.output, format!("table {name}.outbox: ready"), json!({ "schema": name }));
     }
+    if let Some(OutboxCommand::Retry) = command {
+        let Retried { retried, recalled, kept } = dwell_outbox::retry(database, schema).await?;
+        let text = format!("{retried} returned to the outbox, {recalled} deleted because recalled since, {kept} kept");
+        output::print(global.output, text, json!({ "retried": retried, "recalled": recalled, "kept": kept }))?;
+        anyhow::ensure!(
+            kept == 0,
+            "rows stay in {name}.outbox_failed, because they are invalid or would undo a later row (see `error` and \
+             `overtaken_by`); insert what is still needed into the outbox, and delete them"
+        );
+        return Ok(());
+    }
     let metrics = Metrics::new()?;
-    let relay = Relay::new(database, global.streaming_client()?, metrics.clone());
-    if until_empty {
-        return Ok(relay.run_until_empty().await?);
-    }
-    let listener = tokio::net::TcpListener::bind(metrics_listen)
-        .await
-        .with_context(|| format!("cannot listen on {metrics_listen}; choose another address with --metrics-listen"))?;
-    tokio::select! {
-        never = relay.run() => match never {},
-        result = metrics.serve(listener) => Ok(result?),
-        result = shutdown_signal() => Ok(result?),
-    }
+    let relay = Relay::new(database, schema, global.streaming_client()?, metrics.clone());
+    let result = if until_empty {
+        relay.run_until_empty().await.map_err(anyhow::Error::from)
+    } else {
+        let listener = tokio::net::TcpListener::bind(metrics_listen).await.with_context(|| {
+            format!("cannot listen on {metrics_listen}; choose another address with --metrics-listen")
+        })?;
+        tokio::select! {
+            never = relay.run() => match never {},
+            result = metrics.serve(listener) => result.map_err(anyhow::Error::from),
+            result = shutdown_signal() => result.map_err(anyhow::Error::from),
+        }
+    };
+    relay.step_down().await;
+    result
 }

@@ -46,10 +46,11 @@ spec:
           ports:
             - name: http
               containerPort: 7690
+          {{- /* /healthz fails while rows need an operator, which neither a restart nor a stalled rollout would fix. */}}
           {{- range list "readinessProbe" "livenessProbe" }}
           {{ . }}:
             httpGet:
-              path: /healthz
+              path: /metrics
               port: http
             timeoutSeconds: 5
           {{- end }}

@@ -1,34 +1,27 @@
 //! `dwell outbox` with a real PostgreSQL.
 
+mod failures;
 mod fixture;
+mod shared_database;
 
 use std::time::Duration;
 
 use dwell_client::{
-    Binding, Client, ExchangeSettings, Overflow, Permission, ProducerSequence, PublishMessage, QueueSettings,
-    SequencedRequest, Target,
+    Binding, ExchangeSettings, Overflow, ProducerSequence, PublishMessage, QueueSettings, SequencedRequest, Target,
 };
 use dwell_test_support::certificates::Authority;
-use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, patient};
-use dwell_test_support::login::known;
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster};
 use rustix::process::Signal;
 
-use self::fixture::{BEGIN, FINISH, Fixture};
+use self::fixture::{BEGIN, BODY_LIMIT, FINISH, Fixture, insert, insert_large};
 
 /// The statement that lets a relay continue after a restore.
 const REMEDY: &str = "DELETE FROM dwell.outbox_journal";
 
-/// Returns SQL that inserts actions on message IDs, such as `publish a, recall a`, with a delay of one hour.
-fn insert(queue: &str, rows: &str) -> String {
-    let values: Vec<_> =
-        rows.split(", ").map(|row| format!("('{}', '{queue}', '1 hour')", row.replace(' ', "', '"))).collect();
-    format!("INSERT INTO dwell.outbox (action, message_id, queue, delay) VALUES {}", values.join(", "))
-}
-
 /// Inserts a batch that replaces the message `{round - 1}` with `{round}`, and has a request that is skipped.
 fn insert_round(fixture: &mut Fixture, round: usize) {
-    fixture.sql(&insert("", "recall invalid"));
-    fixture.sql(&insert("q", &format!("recall {}, publish {round}", round - 1)));
+    let applied = insert("q", &format!("recall {}, publish {round}, publish x, recall x", round - 1));
+    fixture.sql(&format!("BEGIN; {applied}; {}; COMMIT", insert_large("x")));
 }
 
 async fn assert_applied_once(fixture: &mut Fixture, round: usize) {
@@ -47,7 +40,7 @@ async fn rows_apply_once_through_kills_at_each_step_and_restarts() {
         insert_round(&mut fixture, round);
         fixture.relay_held_at(step).await.process.kill().await.unwrap();
         fixture.release(commits).await;
-        fixture.drain().await;
+        fixture.drain_despite_failures().await;
         assert_applied_once(&mut fixture, round).await;
     }
     assert_eq!(fixture.client.list_producers().await.unwrap().len(), 1, "the outcomes must never expire");
@@ -59,13 +52,13 @@ async fn rows_apply_once_through_kills_at_each_step_and_restarts() {
     relay.until_metric("dwell_outbox_lag_seconds", 1).await;
     fixture.cluster.start_all().unwrap();
     assert_applied_once(&mut fixture, 5).await;
-    relay.until_metric("dwell_outbox_rows_total{outcome=\"applied\"}", 2).await;
+    relay.until_metric("dwell_outbox_rows_total{outcome=\"applied\"}", 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn a_batch_is_not_repeated_on_a_new_leader() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&[BODY_LIMIT]).await.unwrap();
     let mut fixture = Fixture::around(cluster.client(), cluster).await;
     insert_round(&mut fixture, 1);
     let _relay = fixture.relay_held_at(FINISH).await;
@@ -79,35 +72,19 @@ async fn a_batch_is_not_repeated_on_a_new_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn a_change_of_permissions_neither_repeats_a_row_nor_sets_an_applied_one_aside() {
-    const PASSWORD: &str = "the-relay-password";
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, PASSWORD).unwrap();
-    let environment =
-        [("DWELL_AUTHENTICATION", "true"), ("DWELL_INITIAL_PASSWORD_FILE", file.path().to_str().unwrap())];
-    let cluster = TestCluster::start_nodes(1, &environment).await.unwrap();
-    let admin = Client::connect_with(cluster.client_addresses(), patient().login("admin", PASSWORD)).unwrap();
-    known(&admin).await;
-    let mut fixture = Fixture::around(admin.clone(), cluster).await;
-    fixture.environment = vec![("DWELL_USER", "admin"), ("DWELL_PASSWORD", PASSWORD)];
-    let allow = async |queue: &str| {
-        let permission = Permission { read: ".*".into(), write: queue.into(), ..Default::default() };
-        admin.set_permission("admin", permission).await.unwrap();
-    };
-
+    let mut fixture = Fixture::start_with_users().await;
+    fixture.allow("q", "").await;
     fixture.sql(&insert("q", "publish a"));
     fixture.relay_held_at(FINISH).await.process.kill().await.unwrap();
     fixture.release(false).await;
-    allow("other").await;
+    fixture.allow("other", "").await;
     let error = fixture.run(&["--until-empty"]).await.unwrap_err();
     assert!(error.contains("lacks"), "{error}");
 
-    allow("q").await;
-    fixture.sql(&insert("other", "publish x, recall y, publish z"));
+    fixture.allow("q", "").await;
     fixture.sql(&insert("q", "publish b"));
     fixture.drain().await;
     assert_eq!(fixture.ids("q").await, ["a", "b"]);
-    let failed = fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%lacks%' ORDER BY id");
-    assert_eq!(failed, ["x", "y", "z"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -124,7 +101,7 @@ async fn a_frozen_relay_repeats_nothing_and_takes_over_later() {
 
     frozen.signal(Signal::CONT);
     frozen.until_metric("dwell_outbox_errors_total", 1).await;
-    drop(other);
+    other.stop().await;
     insert_round(&mut fixture, 3);
     assert_applied_once(&mut fixture, 3).await;
     frozen.until_metric("dwell_outbox_active", 1).await;
@@ -254,11 +231,11 @@ async fn the_backlog_of_a_full_queue_is_not_read_for_other_rows() {
             fixture.sql("INSERT INTO dwell.outbox (queue, group_key, message_id) VALUES ('q', 'g', '7')");
             fixture.until_count("dwell.outbox WHERE id = (SELECT lastval())", 0).await;
         }
-        drop(relay);
-        fixture.rows_read().await
+        relay.stop().await;
+        fixture.entries_read().await
     };
     let (before, after) = (rows_read_after(1).await, rows_read_after(10).await);
-    // A relay reads the backlog once when it starts.
+    // A relay that starts steps over the entries from before the rows were marked.
     assert!(after - before < 3 * BACKLOG, "{} rows were read", after - before);
 }
 
@@ -268,43 +245,17 @@ async fn runs_of_invalid_rows_or_of_one_message_share_batches() {
     let mut fixture = Fixture::start().await;
     fixture.sql(
         "CREATE SEQUENCE batches;
-        ALTER TABLE dwell.outbox_journal ADD CHECK (row_ids IS NULL OR nextval('public.batches') > 0);
-        INSERT INTO dwell.outbox (queue, message_id) SELECT 'q', repeat('x', n) FROM generate_series(256, 305) n;
-        INSERT INTO dwell.outbox (queue) SELECT 'missing-' || generate_series(1, 50)",
+        CREATE FUNCTION count_batch() RETURNS trigger LANGUAGE plpgsql
+            AS $$ BEGIN PERFORM nextval('public.batches'); RETURN NULL; END $$;
+        CREATE TRIGGER count_batch AFTER UPDATE OF row_ids ON dwell.outbox_journal
+            FOR EACH ROW WHEN (NEW.row_ids IS NOT NULL) EXECUTE FUNCTION count_batch();
+        INSERT INTO dwell.outbox (queue, body) SELECT 'q', repeat('x', n)::bytea FROM generate_series(2001, 2100) n",
     );
     fixture.sql(&insert("q", &["recall a, publish a, reschedule a"; 20].join(", ")));
-    fixture.drain().await;
+    fixture.drain_despite_failures().await;
     assert_eq!(fixture.ids("q").await, ["a"]);
-    assert_eq!(fixture.sql("SELECT count(DISTINCT error) FROM dwell.outbox_failed"), ["100"]);
-    assert_eq!(fixture.sql("SELECT last_value FROM batches"), ["3"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
-async fn a_row_with_a_delay_header_is_never_delivered_early() {
-    let mut fixture = Fixture::start().await;
-    fixture.sql(
-        r#"INSERT INTO dwell.outbox (queue, message_id, delay, headers) VALUES
-        ('q', 'early', NULL, '{"x-delay": 3600000}'),
-        ('q', 'short', '1 second', '{"x-delay": 3600000}'),
-        ('q', 'misspelled', NULL, '{"x-dwell-dealy": 3600000}'),
-        ('q', 'delayed', '1 hour', '{"x-delay": 3600000}'),
-        ('q', 'republished', NULL, '{"x-delay": -3600000}')"#,
-    );
-    fixture.sql(
-        r#"INSERT INTO dwell.outbox (queue, message_id, due_at, headers) VALUES
-        ('q', 'due-now', now(), '{"x-delay": 3600000}'),
-        ('q', 'due-later', now() + interval '2 hours', '{"x-delay": 3600000}')"#,
-    );
-    fixture.drain().await;
-    let failed = fixture.sql("SELECT message_id FROM dwell.outbox_failed ORDER BY id");
-    assert_eq!(failed, ["early", "short", "misspelled", "due-now"]);
-    assert_eq!(
-        fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%`delay`%' ORDER BY id"),
-        ["early", "short", "due-now"]
-    );
-    let counts = fixture.client.queue_counts("q").await.unwrap();
-    assert_eq!((counts.scheduled, counts.ready), (2, 1));
+    assert_eq!(fixture.sql("SELECT count(*) FROM dwell.outbox_failed"), ["100"]);
+    assert_eq!(fixture.sql("SELECT last_value FROM batches"), ["2"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -325,44 +276,6 @@ async fn a_group_keeps_its_order_under_a_byte_limit() {
     fixture.sql(&insert("small", "recall 500"));
     fixture.until_count("dwell.outbox", 0).await;
     assert_eq!(fixture.ids("small").await, ["600", "7"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
-async fn invalid_rows_are_set_aside_and_the_others_keep_their_order() {
-    let mut fixture = Fixture::start().await;
-    let cases = [
-        ("queue", "'missing'", "missing"),
-        ("exchange", "'absent'", "absent"),
-        ("body", "'x'", "needs either"),
-        ("exchange, routing_key", "'', 'q'", "nonempty"),
-        ("queue, action", "'q', 'cancel'", "`action`"),
-        ("queue, action", "'q', 'recall'", "`message_id`"),
-        ("queue, action, message_id", "'q', 'reschedule', 'x'", "needs `delay`"),
-        ("queue, action, message_id", "'missing', 'recall', 'y'", "missing"),
-        ("queue, delay, due_at", "'q', '1s', now()", "both"),
-        ("queue, due_at", "'q', 'infinity'", "due_at"),
-        ("queue, delay", "'q', '1000000 years'", "due_at"),
-        ("queue, headers", "'q', '[1]'", "`headers`"),
-        ("queue, priority", "'q', -1", "`priority`"),
-        ("queue, on_conflict", "'q', 'merge'", "`on_conflict`"),
-        ("queue, message_id", "'q', repeat('x', 256)", "message_id"),
-        ("queue, body", "'q', convert_to(repeat('x', 33 << 20), 'UTF8')", "32 MiB"),
-    ];
-    let valid: Vec<String> = (0..cases.len()).map(|index| index.to_string()).collect();
-    for ((columns, values, _), id) in cases.iter().zip(&valid) {
-        fixture.sql(&format!("INSERT INTO dwell.outbox ({columns}) VALUES ({values})"));
-        fixture.sql(&insert("q", &format!("publish {id}")));
-    }
-    fixture.drain().await;
-    let errors = fixture.sql("SELECT error FROM dwell.outbox_failed ORDER BY id");
-    assert_eq!(errors.len(), cases.len(), "{errors:#?}");
-    for (error, (_, values, expected)) in errors.iter().zip(cases) {
-        assert!(error.contains(expected), "{values}: {error}");
-    }
-    let mut stored = fixture.scheduled("q").await;
-    stored.sort_by_key(|it| it.handle.as_ref().unwrap().sequence);
-    assert_eq!(stored.into_iter().map(|it| it.message.unwrap().message_id).collect::<Vec<_>>(), valid);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -396,7 +309,7 @@ async fn a_recall_of_a_held_or_received_message_is_not_reported_as_applied() {
     }
     fixture.sql("INSERT INTO dwell.outbox (exchange, delay, message_id) VALUES ('later', '1 day', 'held')");
     fixture.sql(&insert("q", "recall held, reschedule held, recall failed, recall retrying"));
-    fixture.drain().await;
+    fixture.drain_despite_failures().await;
     assert_eq!(fixture.sql("SELECT outcome FROM dwell.outbox_missed ORDER BY id"), ["failed", "retry_cancelled"]);
     let named = "SELECT action FROM dwell.outbox_failed WHERE error LIKE '%later@delayed%' ORDER BY id";
     assert_eq!(fixture.sql(named), ["recall", "reschedule"]);
@@ -425,6 +338,22 @@ async fn a_delay_counts_from_the_insert_although_the_clocks_differ() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn the_months_of_a_delay_are_calendar_months() {
+    let mut fixture = Fixture::start().await;
+    fixture.sql("INSERT INTO dwell.outbox (queue, delay) VALUES ('q', '12 months'), ('q', '1 month')");
+    let sql = "SELECT (1000 * extract(epoch FROM created_at AT TIME ZONE 'UTC' + delay))::bigint FROM dwell.outbox ORDER BY 1";
+    let expected = fixture.sql(sql);
+    fixture.drain().await;
+    let stored = fixture.scheduled("q").await;
+    assert_eq!(stored.len(), 2);
+    for (stored, expected) in stored.iter().zip(expected) {
+        // The difference is that of the clocks. Months of a fixed length would be hours off.
+        assert!(stored.due_at_ms.abs_diff(expected.parse().unwrap()) < 3_600_000, "{stored:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn the_relay_stops_if_either_system_has_lost_its_progress() {
     let mut fixture = Fixture::start().await;
     fixture.sql(&insert("q", "publish same"));
@@ -432,12 +361,13 @@ async fn the_relay_stops_if_either_system_has_lost_its_progress() {
     for is_dwell_behind in [true, false] {
         if is_dwell_behind {
             let log = tempfile::NamedTempFile::new().unwrap();
-            let mut idle = fixture.relay_logging_to(log.reopen().unwrap().into());
+            let idle = fixture.relay_logging_to(log.reopen().unwrap().into());
             idle.until_metric("dwell_outbox_active", 1).await;
             let producer = fixture.sql("SELECT producer_id FROM dwell.outbox_journal").remove(0);
             fixture.client.delete_producer(producer, None).await.unwrap();
             idle.until_metric("dwell_outbox_errors_total", 3).await;
-            idle.process.kill().await.unwrap();
+            idle.until_health(503, REMEDY).await;
+            idle.stop().await;
             let text = std::fs::read_to_string(&log).unwrap();
             assert_eq!(text.matches(REMEDY).count(), 1, "{text}");
         } else {

@@ -1,0 +1,133 @@
+//! What a relay knows about itself, for its log, its health check and `dwell status`.
+
+use std::iter::successors;
+use std::time::{Duration, Instant};
+
+use dwell_client::OutboxReport;
+
+use crate::backlog::Backlog;
+use crate::lease::LEASE_DURATION;
+
+/// The age of a row from which the relay is behind.
+const LAG_MAX: Duration = Duration::from_secs(60);
+/// The age from which an observation of the outbox proves nothing.
+const OBSERVATION_AGE_MAX: Duration = Duration::from_secs(10);
+/// The maximum size of the problem in a report.
+const PROBLEM_BYTES_MAX: usize = 1024;
+
+/// The activity of a relay.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) enum State {
+    #[default]
+    Starting,
+    StandingBy,
+    Relaying,
+    /// The description of an error.
+    Failing(String),
+}
+
+/// The latest observations of a relay.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub state: State,
+    /// The name of the outbox, once PostgreSQL has been reached.
+    pub name: Option<String>,
+    /// The last time at which this relay was known to be the active one.
+    pub active_at: Option<Instant>,
+    pub backlog: Backlog,
+    pub observed_at: Option<Instant>,
+    /// The reason why the last report did not reach Dwell.
+    pub report_error: Option<String>,
+}
+
+impl Health {
+    /// Enters `state`, and returns whether that is a change. Only changes are logged, because a state can last for days.
+    pub fn enter(&mut self, state: State) -> bool {
+        if state == State::StandingBy {
+            self.active_at = None;
+        }
+        std::mem::replace(&mut self.state, state) != self.state
+    }
+
+    /// Returns a sentence for each thing that needs an operator. A healthy relay has none.
+    pub fn problems(&self, now: Instant) -> Vec<String> {
+        let mut problems = self.outbox_problems(now);
+        problems.extend(self.report_error.iter().map(|error| format!("The relay cannot report to Dwell: {error}.")));
+        problems
+    }
+
+    /// Returns the report for Dwell, unless another relay may be the active one.
+    pub fn report(&self, now: Instant) -> Option<OutboxReport> {
+        self.active_at.filter(|active_at| now - *active_at < LEASE_DURATION)?;
+        let mut problem = self.outbox_problems(now).join(" ");
+        problem.truncate(problem.floor_char_boundary(PROBLEM_BYTES_MAX));
+        Some(OutboxReport {
+            name: self.name.clone()?,
+            lag_ms: (1000.0 * self.backlog.lag_seconds) as u64,
+            failed_rows: self.backlog.failed_rows,
+            problem,
+        })
+    }
+
+    /// Returns sentences that stay the same while nothing changes, because Dwell stores each new text.
+    fn outbox_problems(&self, now: Instant) -> Vec<String> {
+        let Backlog { lag_seconds, failed_rows, refused } = &self.backlog;
+        let mut problems = Vec::new();
+        match (&self.state, self.observed_at) {
+            (State::Failing(error), _) => problems.push(format!("The relay has stopped: {error}.")),
+            (_, None) => problems.push("The relay has not reached PostgreSQL yet.".to_owned()),
+            (_, Some(observed_at)) if now - observed_at > OBSERVATION_AGE_MAX => {
+                problems.push(format!("PostgreSQL has not answered for more than {OBSERVATION_AGE_MAX:?}."));
+            }
+            _ => {}
+        }
+        problems.extend(refused.iter().map(|(id, error)| format!("Row {id} waits: {error}.")));
+        if *lag_seconds > LAG_MAX.as_secs_f64() {
+            problems.push(format!("The relay is behind: a row has waited for more than {LAG_MAX:?}."));
+        }
+        if *failed_rows > 0 {
+            problems.push(
+                "Rows have failed: see `error` in the table outbox_failed, then run `dwell outbox retry`.".into(),
+            );
+        }
+        problems
+    }
+}
+
+/// Returns the messages of an error and its sources.
+pub(crate) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    Vec::from_iter(successors(Some(error), |&error| error.source()).map(|error| error.to_string())).join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn healthy(now: Instant) -> Health {
+        let name = Some("shop.dwell".into());
+        Health { state: State::Relaying, name, active_at: Some(now), observed_at: Some(now), ..Health::default() }
+    }
+
+    #[test]
+    fn a_relay_is_healthy_only_with_a_recent_observation_that_shows_no_problem() {
+        let now = Instant::now();
+        assert_eq!(healthy(now).problems(now), [""; 0]);
+        assert_eq!(healthy(now).problems(now + 2 * OBSERVATION_AGE_MAX).len(), 1);
+        assert_eq!(Health::default().problems(now).len(), 1);
+        for backlog in [
+            Backlog { lag_seconds: 61.0, ..Backlog::default() },
+            Backlog { failed_rows: 1, ..Backlog::default() },
+            Backlog { refused: Some((7, "no permission".into())), ..Backlog::default() },
+        ] {
+            assert_eq!(Health { backlog, ..healthy(now) }.problems(now).len(), 1);
+        }
+    }
+
+    #[test]
+    fn a_relay_reports_its_error_until_another_may_have_taken_over() {
+        let now = Instant::now();
+        let health = Health { state: State::Failing("é".repeat(PROBLEM_BYTES_MAX)), ..healthy(now) };
+        assert!((1..=PROBLEM_BYTES_MAX).contains(&health.report(now).unwrap().problem.len()));
+        assert!(health.report(now + LEASE_DURATION).is_none());
+    }
+}
