@@ -56,7 +56,8 @@ impl Fixture {
         wait_for_user(&admin).await?;
         for user in ["eve", "ann"] {
             let own = || format!("{user}-.*");
-            let permission = Permission { configure: own(), write: own(), read: own(), ..Default::default() };
+            let permission =
+                Permission { configure: own(), write: own(), read: own(), recall: own(), ..Default::default() };
             admin.add_user(user, Some(PASSWORD.to_owned()), false, permission, None).await?;
         }
         let (eve, ann) = (client("eve")?, client("ann")?);

@@ -309,7 +309,7 @@ mod tests {
             configure: "orders-.*".into(),
             write: ".*".into(),
             read: ".*(?:billing|mail).*".into(),
-            recall: Some(".*(?:billing|mail).*".into()),
+            recall: ".*(?:billing|mail).*".into(),
             ..Permission::default()
         };
         assert_eq!(ada.permission, permission);

@@ -127,7 +127,7 @@ impl Planner {
                 self.namespace
             ));
             let [configure, write, read, recall] = [".*"; 4].map(str::to_owned);
-            let all = Permission { configure, write, read, recall: Some(recall), ..Permission::default() };
+            let all = Permission { configure, write, read, recall, ..Permission::default() };
             self.add(Object::Permission(importer, all));
         }
     }

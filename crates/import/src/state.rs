@@ -31,7 +31,7 @@ impl ClusterState {
 }
 
 pub fn grants_anything(Permission { configure, write, read, recall, view, browse }: &Permission) -> bool {
-    [configure, write, read, view, browse].into_iter().chain(recall).any(|pattern| !pattern.is_empty())
+    [configure, write, read, recall, view, browse].into_iter().any(|pattern| !pattern.is_empty())
 }
 
 /// The contents of a namespace. The default value describes a namespace that does not exist.

@@ -34,8 +34,8 @@ type Permission struct {
 	// The resources whose messages the user can consume and inspect.
 	Read string `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
 	// A pattern that matches the queues in which the user can recall, reschedule, expire, retry and move messages, including
-	// messages published by other users. If unset, the `write` pattern is used.
-	Recall *string `protobuf:"bytes,4,opt,name=recall,proto3,oneof" json:"recall,omitempty"`
+	// messages published by other users.
+	Recall string `protobuf:"bytes,4,opt,name=recall,proto3" json:"recall,omitempty"`
 	// The resources whose settings, counts and health the user can see. This shows no messages and allows no changes.
 	// Every other permission includes it.
 	View string `protobuf:"bytes,5,opt,name=view,proto3" json:"view,omitempty"`
@@ -98,8 +98,8 @@ func (x *Permission) GetRead() string {
 }
 
 func (x *Permission) GetRecall() string {
-	if x != nil && x.Recall != nil {
-		return *x.Recall
+	if x != nil {
+		return x.Recall
 	}
 	return ""
 }
@@ -1323,16 +1323,15 @@ var File_dwell_v1_users_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_users_proto_rawDesc = "" +
 	"\n" +
-	"\x14dwell/v1/users.proto\x12\bdwell.v1\"\xa8\x01\n" +
+	"\x14dwell/v1/users.proto\x12\bdwell.v1\"\x98\x01\n" +
 	"\n" +
 	"Permission\x12\x1c\n" +
 	"\tconfigure\x18\x01 \x01(\tR\tconfigure\x12\x14\n" +
 	"\x05write\x18\x02 \x01(\tR\x05write\x12\x12\n" +
-	"\x04read\x18\x03 \x01(\tR\x04read\x12\x1b\n" +
-	"\x06recall\x18\x04 \x01(\tH\x00R\x06recall\x88\x01\x01\x12\x12\n" +
+	"\x04read\x18\x03 \x01(\tR\x04read\x12\x16\n" +
+	"\x06recall\x18\x04 \x01(\tR\x06recall\x12\x12\n" +
 	"\x04view\x18\x05 \x01(\tR\x04view\x12\x16\n" +
-	"\x06browse\x18\x06 \x01(\tR\x06browseB\t\n" +
-	"\a_recall\"a\n" +
+	"\x06browse\x18\x06 \x01(\tR\x06browse\"a\n" +
 	"\vAuthMethods\x12\x1a\n" +
 	"\bpassword\x18\x01 \x01(\bR\bpassword\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\bR\x05token\x12 \n" +
@@ -1512,7 +1511,6 @@ func file_dwell_v1_users_proto_init() {
 	if File_dwell_v1_users_proto != nil {
 		return
 	}
-	file_dwell_v1_users_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

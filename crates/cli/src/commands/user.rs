@@ -109,7 +109,7 @@ impl PatternArguments {
     /// Converts the patterns into a permission.
     pub fn permission(self) -> Permission {
         let PatternArguments { configure, write, read, recall, view, browse } = self;
-        Permission { configure, write, read, recall: Some(recall), view, browse }
+        Permission { configure, write, read, recall, view, browse }
     }
 }
 
@@ -310,7 +310,7 @@ pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
                 configure,
                 write,
                 read,
-                recall.as_ref().unwrap_or(write),
+                recall,
                 view,
                 browse,
                 &auth_method_names(user).join(" "),
@@ -351,6 +351,6 @@ fn to_json(user: &User) -> Value {
 fn permission_json(permission: &Permission) -> Value {
     json_fields! {
         permission => configure, write, read, view, browse;
-        "recall": permission.recall.as_ref().unwrap_or(&permission.write),
+        "recall": permission.recall,
     }
 }

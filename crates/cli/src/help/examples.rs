@@ -182,7 +182,11 @@ pub const EXAMPLES: &[Example] = &[
     ("Let 30 days pass on a test server", "dwell cluster time advance 30d"),
     ("Inspect a stopped node without changing it", "dwell cluster salvage --config dwell.toml"),
     ("Rebuild the cluster from this node", "dwell cluster salvage --config dwell.toml --accept-loss"),
-    ("Create a user who can publish to and consume from one queue", "dwell user add shop --write orders --read orders"),
+    (
+        "Create a user who can publish, reschedule and recall, such as an outbox relay",
+        "dwell user add outbox --write orders --recall orders",
+    ),
+    ("Create a user who can consume from one queue", "dwell user add worker --read orders"),
     ("Create an administrator", "dwell user add ada --administrator --new-password-file password.txt"),
     ("List all users", "dwell user list"),
     ("Change a password interactively", "dwell user set-password ada"),

@@ -79,8 +79,8 @@ pub fn convert(file: &File, vhost: &str, warnings: &mut Vec<String>) -> Vec<Impo
 fn permission(granted: &PermissionEntry) -> Permission {
     let [configure, write, read] =
         [&granted.configure, &granted.write, &granted.read].map(|pattern| full_match_pattern(pattern));
-    // In RabbitMQ, removing messages takes the read permission. Left unset, `recall` would follow `write`.
-    Permission { configure, write, recall: Some(read.clone()), read, ..Permission::default() }
+    // In RabbitMQ, removing messages takes the read permission.
+    Permission { configure, write, recall: read.clone(), read, ..Permission::default() }
 }
 
 /// Converts a RabbitMQ pattern, which may match anywhere in a name, to an equivalent pattern that must match the whole

@@ -74,9 +74,9 @@ pub struct Permission {
     #[prost(string, tag = "3")]
     pub read: String,
     /// The queues in which the user may recall, reschedule, expire, retry and move messages, including messages published
-    /// by other users. Defaults to the `write` pattern.
-    #[prost(string, optional, tag = "4")]
-    pub recall: Option<String>,
+    /// by other users.
+    #[prost(string, tag = "4")]
+    pub recall: String,
     /// The resources whose settings and counts the user may see.
     #[prost(string, tag = "5")]
     pub view: String,
@@ -93,7 +93,7 @@ impl Permission {
 
     /// Returns whether no pattern allows a change.
     pub fn is_read_only(&self) -> bool {
-        [&self.configure, &self.write, &self.read].into_iter().chain(&self.recall).all(String::is_empty)
+        [&self.configure, &self.write, &self.read, &self.recall].into_iter().all(String::is_empty)
     }
 }
 

@@ -56,7 +56,7 @@ fn users_match_the_recorded_files() {
 
 /// Returns a log in which a user declares one resource of each kind.
 fn owners_log() -> Vec<(u64, Vec<Command>)> {
-    let permission = Permission { write: ".*".into(), recall: Some("own-.*".into()), ..Permission::default() };
+    let permission = Permission { write: ".*".into(), recall: "own-.*".into(), ..Permission::default() };
     let auth_methods = AuthMethods { token: true, ..AuthMethods::default() };
     let user = |name: &str, when: PutUserWhen| PutUser { user: name.into(), when: when.into(), ..PutUser::default() };
     let ann =
@@ -107,7 +107,7 @@ fn owned_resources_match_the_recorded_files() {
     ];
     assert_eq!(owners, ["ann", "ann", "ann"].map(str::to_owned));
     let ann = machine.user("ann").unwrap();
-    assert_eq!(ann.permission.recall.as_deref(), Some("own-.*"));
+    assert_eq!(ann.permission.recall, "own-.*");
     assert_eq!(ann.auth_methods, Some(AuthMethods { password: false, token: true, certificate: false }));
     let remove = Command::RemoveUser(RemoveUser { user: "ann".into() });
     let removed = machine.apply(&mut store, START_MS + 3, vec![remove]).unwrap().replies;

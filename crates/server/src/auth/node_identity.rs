@@ -17,6 +17,7 @@ pub static NODE_PERMISSION: LazyLock<Permission> = LazyLock::new(|| Permission {
     configure: ".*".into(),
     write: ".*".into(),
     read: ".*".into(),
+    recall: ".*".into(),
     ..Default::default()
 });
 

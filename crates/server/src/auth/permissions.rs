@@ -69,7 +69,7 @@ impl<'a> Permissions<'a> {
 
     /// Returns the user's recall pattern, which is empty if the user may not recall from anything.
     pub fn recall_pattern(&self) -> &'a str {
-        self.permission.map_or("", |given| given.recall.as_ref().unwrap_or(&given.write))
+        self.permission.map_or("", |given| &given.recall)
     }
 
     /// Returns whether the user has the required permission.
@@ -173,10 +173,10 @@ mod tests {
     }
 
     #[test]
-    fn recall_permission_defaults_to_write_permission() {
+    fn write_permission_does_not_include_recall() {
         let mut user = UserRecord { permission: writing("w"), ..UserRecord::default() };
-        assert!(may(&user, "default", Requirement::Recall("w")));
-        user.permission.recall = Some("r".into());
+        assert!(!may(&user, "default", Requirement::Recall("w")));
+        user.permission.recall = "r".into();
         assert!(may(&user, "default", Requirement::Recall("r")) && !may(&user, "default", Requirement::Recall("w")));
     }
 

@@ -50,6 +50,7 @@ impl InitialUsers {
                 configure: ALL.into(),
                 write: ALL.into(),
                 read: ALL.into(),
+                recall: ALL.into(),
                 ..Default::default()
             }),
             // Allow only password login, so that a token or certificate with the same name does not grant administrator
@@ -88,7 +89,7 @@ fn certificate_user(user: &CertificateUser) -> Result<PutUser, Problem> {
     let request = v1::AddUserRequest {
         user: name,
         backup,
-        permission: Some(v1::Permission { configure, write, read, recall: Some(String::new()), ..Default::default() }),
+        permission: Some(v1::Permission { configure, write, read, ..Default::default() }),
         auth_methods: Some(v1::AuthMethods { certificate: true, ..Default::default() }),
         ..Default::default()
     };

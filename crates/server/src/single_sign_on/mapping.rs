@@ -83,7 +83,7 @@ fn combine(grants: &[&GroupGrant]) -> Result<Permission, Invalid> {
         browse: any(|it| it.browse.as_deref()),
         read: any(|it| it.read.as_deref()),
         write: any(|it| it.write.as_deref()),
-        recall: Some(any(|it| it.recall.as_deref())),
+        recall: any(|it| it.recall.as_deref()),
         configure: any(|it| it.configure.as_deref()),
     }))
 }
@@ -127,7 +127,8 @@ mod tests {
     #[test]
     fn a_user_gets_the_union_of_its_groups_in_each_namespace() {
         let SyncExternalUser { administrator, permissions, .. } = member_of(&["mail", "pay", "unmapped"]);
-        let (write, recall) = ("(?:mail)|(?:pay)".into(), Some("mail".into()));
+        let write = "(?:mail)|(?:pay)".into();
+        let recall = "mail".into();
         assert_eq!(permissions["default"], Permission { write, recall, view: ".*".into(), ..Permission::default() });
         assert!(permissions["shop"].browse == "orders" && permissions["shop"].is_read_only());
         assert!(!administrator && member_of(&["root"]).administrator);

@@ -435,9 +435,7 @@ async fn permissions_match_the_table() {
     add_user(&root, "configurer", false, [".*", "", ""]).await;
     add_user(&root, "administrator", true, [""; 3]).await;
     let anywhere = || ".*".to_owned();
-    let publishes = v1::Permission { write: anywhere(), recall: Some(String::new()), ..Default::default() };
-    add_user_with(&root, "publisher", false, publishes).await;
-    add_user_with(&root, "mover", false, v1::Permission { recall: Some(anywhere()), ..Default::default() }).await;
+    add_user_with(&root, "mover", false, v1::Permission { recall: anywhere(), ..Default::default() }).await;
     add_user_with(&root, "viewer", false, v1::Permission { view: anywhere(), ..Default::default() }).await;
     add_user_with(&root, "browser", false, v1::Permission { browse: anywhere(), ..Default::default() }).await;
     add_requested_user(&root, v1::AddUserRequest { user: "backup".into(), backup: true, ..Default::default() }).await;
@@ -445,9 +443,7 @@ async fn permissions_match_the_table() {
         ("viewer", "v"),
         ("browser", "vb"),
         ("reader", "vbrx"),
-        // The recall permission defaults to the write permission.
-        ("writer", "vwmx"),
-        ("publisher", "vwx"),
+        ("writer", "vwx"),
         ("mover", "vmx"),
         ("configurer", "vcx"),
         ("backup", "k"),

@@ -42,8 +42,7 @@ def user_info(user: users_pb2.User, namespace: str) -> UserInfo:
         configure=may.configure,
         write=may.write,
         read=may.read,
-        # An unset recall permission defaults to the write permission.
-        recall=may.recall if may.HasField("recall") else may.write,
+        recall=may.recall,
         view=may.view,
         browse=may.browse,
     )

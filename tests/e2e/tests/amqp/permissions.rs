@@ -66,7 +66,7 @@ fn log_in(cluster: &TestCluster, user: &str) -> Client {
 
 fn permission(patterns: [&str; 3]) -> Permission {
     let [configure, write, read] = patterns.map(str::to_owned);
-    Permission { configure, write, read, recall: Some(String::new()), ..Permission::default() }
+    Permission { configure, write, read, ..Permission::default() }
 }
 
 #[track_caller]
@@ -224,7 +224,7 @@ async fn setting_a_dead_letter_target_needs_write_permission_but_redeclaring_doe
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn routes_neither_reveal_nor_replace_the_messages_of_another_user() {
     let fixture = Fixture::start("default").await;
-    let granted = Permission { recall: Some("own".into()), ..permission(["own|orders|events", "own|orders", "own"]) };
+    let granted = Permission { recall: "own".into(), ..permission(["own|orders|events", "own|orders", "own"]) };
     let eve = fixture.user_with("eve", granted).await;
     let to_own = || QueueSettings::default().dead_letter_exchange("own");
     assert_denied(eve.client.declare_queue("orders", to_own()).await);
@@ -265,9 +265,9 @@ async fn removing_the_route_of_a_held_message_requires_recall() {
     assert_denied(eve.client.unbind(binding()).await);
     assert_denied(eve.client.delete_exchange("later", false).await);
 
-    // The permissions that RabbitMQ requires are enough, because recall defaults to write.
-    let subscriber =
-        fixture.user_with("subscriber", Permission { recall: None, ..permission(["", "orders", "later"]) }).await;
+    let subscriber = fixture
+        .user_with("subscriber", Permission { recall: "orders".into(), ..permission(["", "orders", "later"]) })
+        .await;
     assert!(subscriber.client.unbind(binding()).await.unwrap());
 }
 
@@ -314,7 +314,7 @@ async fn a_recall_needs_only_the_recall_permission_and_respects_exclusive_queues
     };
     assert!(without_reply.await.is_err());
 
-    let support = fixture.user_with("support", Permission { recall: Some(".*".into()), ..Permission::default() }).await;
+    let support = fixture.user_with("support", Permission { recall: ".*".into(), ..Permission::default() }).await;
     let mut allowed = Requester::new(&support.channel).await;
     assert_eq!(allowed.ask(RECALL, "private", &[id("a")]).await, "error 405");
     assert_eq!(allowed.ask(RECALL, "work", &[id("a")]).await, "done 1");
@@ -350,7 +350,7 @@ async fn only_a_user_who_may_see_a_queue_learns_its_counts() {
 async fn a_user_who_may_recall_in_a_queue_learns_the_names_of_its_delay_queues() {
     let fixture = Fixture::start("default").await;
     let owner = fixture.user("owner", [".*"; 3]).await;
-    let granted = Permission { recall: Some("work".into()), browse: "work".into(), ..permission([""; 3]) };
+    let granted = Permission { recall: "work".into(), browse: "work".into(), ..permission([""; 3]) };
     let support = fixture.user_with("support", granted).await;
     declare(&owner.channel, "work", &[]).await;
     let ttl = [("x-message-ttl", AMQPValue::LongInt(3_600_000))];

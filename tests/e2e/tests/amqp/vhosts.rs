@@ -70,7 +70,13 @@ async fn vhosts_enforce_permissions_and_connection_limits() {
     known(&admin).await;
     admin.create_namespace("shop", NamespaceSettings::default().connections_max(1)).await.unwrap();
     admin.create_namespace("mail", NamespaceSettings::default()).await.unwrap();
-    let permission = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), ..Default::default() };
+    let permission = Permission {
+        configure: ".*".into(),
+        write: ".*".into(),
+        read: ".*".into(),
+        recall: ".*".into(),
+        ..Default::default()
+    };
     admin.with_namespace("shop").add_user("ada", Some("herpassword".into()), false, permission, None).await.unwrap();
 
     let (node, ada) = (&cluster.nodes()[0], "ada:herpassword");

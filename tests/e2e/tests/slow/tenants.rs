@@ -41,7 +41,13 @@ async fn logged_in(cluster: &TestCluster, user: &str) -> Client {
 }
 
 fn on(pattern: &str) -> Permission {
-    Permission { configure: pattern.into(), write: pattern.into(), read: pattern.into(), ..Default::default() }
+    Permission {
+        configure: pattern.into(),
+        write: pattern.into(),
+        read: pattern.into(),
+        recall: pattern.into(),
+        ..Default::default()
+    }
 }
 
 /// Declares the queue, retrying until the user's new permission has propagated to the namespace's leader.

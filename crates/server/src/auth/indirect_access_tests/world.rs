@@ -54,7 +54,7 @@ impl World {
                 configure: configure.iter().chain(&["schedule"]).copied().collect::<Vec<_>>().join("|"),
                 write: write.join("|"),
                 read: read.join("|"),
-                recall: Some(recall.join("|")),
+                recall: recall.join("|"),
                 ..Permission::default()
             },
             ..UserRecord::default()

@@ -137,14 +137,14 @@ fn auth_methods(auth_methods: Option<v1::AuthMethods>) -> Checked<AuthMethods> {
 pub fn permission(permission: Option<v1::Permission>) -> Checked<Permission> {
     let v1::Permission { configure, write, read, recall, view, browse } = permission.unwrap_or_default();
     let patterns = [
-        ("configure", Some(&configure)),
-        ("write", Some(&write)),
-        ("read", Some(&read)),
-        ("recall", recall.as_ref()),
-        ("view", Some(&view)),
-        ("browse", Some(&browse)),
+        ("configure", &configure),
+        ("write", &write),
+        ("read", &read),
+        ("recall", &recall),
+        ("view", &view),
+        ("browse", &browse),
     ];
-    for (field, pattern) in patterns.into_iter().filter_map(|(field, pattern)| Some((field, pattern?))) {
+    for (field, pattern) in patterns {
         under("permission", reject_shell_glob(field, pattern))?;
         under("permission", compile(pattern).map(drop).or_else(|error| invalid(field, error.to_string())))?;
     }
