@@ -49,7 +49,7 @@ import: build ## compare importing a million messages with publishing them: ROUN
 	cd $(ROOT) && $(BENCH) import --rounds $(or $(ROUNDS),3) $(ARGS)
 
 outbox: export FEATURES := full
-outbox: build setup-postgres ## compare the outbox relay with PostgreSQL's batched inserts: ROUNDS (3)
+outbox: build setup-postgres ## measure the outbox relay, and its cost to PostgreSQL: ROUNDS (3)
 	cd $(ROOT) && $(BENCH) outbox --rounds $(or $(ROUNDS),3) $(ARGS)
 
 backup: build setup-s3 ## measure the cost of the archive, replay and a second backup: ROUNDS (5)

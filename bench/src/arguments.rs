@@ -46,7 +46,7 @@ pub enum Command {
     Console(ConsoleArguments),
     /// Compare `dwell import messages` with `dwell bench` on one node
     Import(ImportArguments),
-    /// Compare the rate of the outbox relay with that of PostgreSQL's inserts
+    /// Measure the outbox relay's rate and latency, and its cost to PostgreSQL
     Outbox(OutboxArguments),
     /// Benchmark backups to S3: the cost of the archive, the speed of replay, and the size of a second backup
     Backup(BackupArguments),

@@ -1,88 +1,72 @@
-//! Compares the rate at which `dwell outbox` relays rows with the rate at which PostgreSQL accepts them.
+//! Measures the outbox relay's rate and latency, and its cost to PostgreSQL and the application.
 
-use std::path::Path;
-use std::time::Instant;
+mod bulk;
+mod commits;
+mod fixture;
+mod snapshot;
 
-use anyhow::ensure;
-use clap::Args;
-use dwell_client::{Client, QueueSettings};
-use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
-use dwell_test_postgres::Postgres;
-use tokio::process::Command;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::namespaces::table::{Measurements, compare};
-use crate::workloads::BODY;
+use clap::{Args, ValueEnum};
 
-const BATCH_ROWS: u64 = 1000;
+use crate::namespaces::table::compare;
 
 /// Arguments for the `outbox` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct OutboxArguments {
+    /// Workloads to run
+    #[arg(long, value_delimiter = ',', default_value = "bulk,commits,snapshot")]
+    workloads: Vec<Workload>,
     /// Number of rounds
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Number of transactions, each of which inserts 1000 rows
+    /// Another `dwell` binary to compare with, in `commits` and `snapshot`
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
+    /// Number of transactions in `bulk`, each of which inserts 1000 rows
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     batches: u64,
+    /// Duration of each `pgbench` run in `commits`, and of the idle time in `snapshot`
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// Number of rows that `snapshot` relays before it measures
+    #[arg(long, default_value_t = 1_000_000)]
+    snapshot_rows: u64,
 }
 
-/// Runs the benchmark and prints its results.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Workload {
+    /// One connection inserts 1000 rows per statement
+    Bulk,
+    /// 64 connections insert one row per commit
+    Commits,
+    /// Single rows are relayed while an old snapshot keeps the deleted rows
+    Snapshot,
+}
+
+/// Runs the benchmarks and prints their results.
 pub async fn run(arguments: &OutboxArguments, dwell: &Path) -> anyhow::Result<()> {
-    let cases = [("publishes", false), ("half are recalls", true)];
-    let round = async |has_recalls| measure(dwell, arguments.batches, has_recalls).await;
-    println!("{}", compare("outbox", &cases, arguments.rounds, round).await?);
-    Ok(())
-}
-
-async fn measure(dwell: &Path, batches: u64, has_recalls: bool) -> anyhow::Result<Measurements> {
-    let (postgres, directory) = (Postgres::start()?, tempfile::tempdir()?);
-    let cluster = LocalCluster::start(LocalClusterOptions::new(dwell, 1, directory.path())).await?;
-    let client = Client::connect(cluster.client_addresses())?;
-    client.declare_queue("q", QueueSettings::default()).await?;
-    let outbox = async |arguments: &[&str]| {
-        let mut command = Command::new(dwell);
-        command.arg("outbox").args(arguments).args(["--database-url", &postgres.url()]).kill_on_drop(true);
-        let output = command.env("DWELL_SERVER", cluster.client_addresses().join(",")).output().await?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        anyhow::Ok(())
-    };
-    outbox(&["init", "--apply"]).await?;
-
-    let statements: Vec<String> = (0..batches).map(|batch| insert(batch * BATCH_ROWS, has_recalls)).collect();
-    let mut session = postgres.session()?;
-    let started = Instant::now();
-    for statement in &statements {
-        session.run(statement)?;
+    let OutboxArguments { rounds, batches, snapshot_rows, .. } = *arguments;
+    let duration = Duration::from_secs(arguments.seconds);
+    let baseline = arguments.baseline.as_deref().map(|binary| ("baseline", binary));
+    let binaries: Vec<_> = baseline.into_iter().chain([("this build", dwell)]).collect();
+    for workload in &arguments.workloads {
+        let table = match workload {
+            Workload::Bulk => {
+                let cases = [("publishes", false), ("half are recalls", true)];
+                let measure = async |has_recalls| bulk::measure(dwell, batches, has_recalls).await;
+                compare("bulk", &cases, rounds, measure).await?
+            }
+            Workload::Commits => {
+                compare("commits", &binaries, rounds, async |binary| commits::measure(binary, duration).await).await?
+            }
+            Workload::Snapshot => {
+                let measure = async |binary| snapshot::measure(binary, snapshot_rows, duration).await;
+                compare("snapshot", &binaries, rounds, measure).await?
+            }
+        };
+        println!("{table}");
     }
-    let insert_seconds = started.elapsed().as_secs_f64();
-    outbox(&["--until-empty"]).await?;
-    let relay_seconds = started.elapsed().as_secs_f64() - insert_seconds;
-
-    let (rows, scheduled) = (batches * BATCH_ROWS, client.queue_counts("q").await?.scheduled);
-    let expected = if has_recalls { 0 } else { rows };
-    ensure!(scheduled == expected, "{scheduled} messages are scheduled instead of {expected}");
-    let unapplied =
-        session.run("SELECT error FROM dwell.outbox_failed UNION SELECT outcome FROM dwell.outbox_missed")?;
-    ensure!(unapplied.is_empty(), "rows were not applied: {unapplied:?}");
-    Ok(vec![
-        ("inserted rows/s", rows as f64 / insert_seconds),
-        ("relayed rows/s", rows as f64 / relay_seconds),
-        ("relayed / inserted (target: at least 0.5)", insert_seconds / relay_seconds),
-    ])
-}
-
-/// Returns one multi-row `INSERT`, as an application's bulk insert sends it.
-fn insert(first: u64, has_recalls: bool) -> String {
-    let body = "x".repeat(BODY);
-    let values = (first..first + BATCH_ROWS).map(|row| {
-        if has_recalls && row % 2 == 1 {
-            format!("('recall', 'q', 'order-{}', NULL, NULL)", row - 1)
-        } else {
-            format!("('publish', 'q', 'order-{row}', '1 hour', '{body}')")
-        }
-    });
-    format!(
-        "INSERT INTO dwell.outbox (action, queue, message_id, delay, body) VALUES {}",
-        values.collect::<Vec<_>>().join(",")
-    )
+    Ok(())
 }

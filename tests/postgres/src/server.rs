@@ -62,11 +62,6 @@ impl Postgres {
         self.port
     }
 
-    /// Returns the ID of the postmaster, which is the parent of the server's other processes.
-    pub fn process_id(&self) -> Option<u32> {
-        self.process.as_ref().map(Child::id)
-    }
-
     /// Returns the path of one of PostgreSQL's programs, such as `pgbench`.
     pub fn program(&self, name: &str) -> PathBuf {
         // A directory on `PATH` may have links to only some of the programs.
