@@ -63,6 +63,8 @@ outbox:
     key: url
   # A Secret whose `ca.crt` verifies PostgreSQL, if that has a private CA.
   databaseCaSecret: ""
+  # A Secret with `tls.crt` and `tls.key`, if PostgreSQL requires a client certificate.
+  databaseTlsSecret: ""
   schema: dwell
   # The Dwell namespace and user. If the chart generates the certificates, it issues one for this user.
   namespace: default

@@ -7,6 +7,7 @@ outbox:
   databaseSecret:
     name: shop-database
   databaseCaSecret: shop-database-ca
+  databaseTlsSecret: shop-database-client
 networkPolicy:
   monitoring:
     - podSelector: {}

@@ -39,6 +39,12 @@ spec:
             - name: DWELL_OUTBOX_DATABASE_CA
               value: /etc/dwell/database/ca.crt
             {{- end }}
+            {{- if $outbox.databaseTlsSecret }}
+            - name: PGSSLCERT
+              value: /etc/dwell/database-tls/tls.crt
+            - name: PGSSLKEY
+              value: /etc/dwell/database-tls/tls.key
+            {{- end }}
             - name: DWELL_OUTBOX_SCHEMA
               value: {{ $outbox.schema | quote }}
             - name: DWELL_OUTBOX_METRICS_LISTEN
@@ -56,12 +62,17 @@ spec:
           {{- end }}
           resources:
             {{- toYaml $outbox.resources | nindent 12 }}
-      {{- if or .Values.tls.enabled $outbox.databaseCaSecret }}
+      {{- if or .Values.tls.enabled $outbox.databaseCaSecret $outbox.databaseTlsSecret }}
           volumeMounts:
             {{- include "dwell.tlsMount" . | trim | nindent 12 }}
             {{- if $outbox.databaseCaSecret }}
             - name: database
               mountPath: /etc/dwell/database
+              readOnly: true
+            {{- end }}
+            {{- if $outbox.databaseTlsSecret }}
+            - name: database-tls
+              mountPath: /etc/dwell/database-tls
               readOnly: true
             {{- end }}
       volumes:
@@ -71,6 +82,13 @@ spec:
           secret:
             secretName: {{ . | quote }}
             items: [{key: ca.crt, path: ca.crt}]
+        {{- end }}
+        {{- with $outbox.databaseTlsSecret }}
+        - name: database-tls
+          secret:
+            defaultMode: 0440
+            secretName: {{ . | quote }}
+            items: [{key: tls.crt, path: tls.crt}, {key: tls.key, path: tls.key}]
         {{- end }}
       {{- end }}
 {{- end }}
