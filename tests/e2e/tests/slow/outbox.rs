@@ -1,5 +1,7 @@
 //! `dwell outbox` with a real PostgreSQL.
 
+mod connection;
+mod documented_access;
 mod failures;
 mod fixture;
 mod shared_database;
@@ -9,7 +11,6 @@ use std::time::Duration;
 use dwell_client::{
     Binding, ExchangeSettings, Overflow, ProducerSequence, PublishMessage, QueueSettings, SequencedRequest, Target,
 };
-use dwell_test_support::certificates::Authority;
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster};
 use rustix::process::Signal;
 
@@ -464,23 +465,6 @@ async fn the_outbox_is_not_empty_for_a_standby_while_a_restore_lacks_provisional
 
     fixture.switch_to_restore(&backup, "second").await;
     assert!(!fixture.drain_after_standing_by().await.success());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
-async fn tls_verifies_the_database() {
-    let mut fixture = Fixture::start().await;
-    fixture.sql(&insert("q", "publish a"));
-    let (authority, directory) = (Authority::new().unwrap(), tempfile::tempdir().unwrap());
-    let files = authority.sign(&[&authority], 2099, directory.path()).unwrap();
-    let (certificate, key) = files.identity.unwrap();
-    fixture.postgres.require_tls(&certificate, &key).unwrap();
-
-    let url = format!("{}?sslmode=require", fixture.postgres.url());
-    let error = fixture.run(&["--until-empty", "--database-url", &url]).await.unwrap_err();
-    assert!(error.contains("certificate") && !error.contains("secret"), "{error}");
-    fixture.run(&["--until-empty", "--database-ca", files.authority.unwrap().to_str().unwrap()]).await.unwrap();
-    assert_eq!(fixture.ids("q").await, ["a"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -38,6 +38,9 @@ pub const FINISH: Step = "OLD.row_ids IS NOT NULL AND NEW.row_ids IS NULL";
 pub const BODY_LIMIT: (&str, &str) = ("DWELL_BODY_BYTES_MAX", "2000");
 pub const LARGE_BODY: &str = "repeat('x', 2001)::bytea";
 
+/// The password of each user, with authentication.
+pub const PASSWORD: &str = "the-test-password";
+
 const RELAY_SESSIONS: &str = "pg_stat_activity WHERE application_name = 'dwell-outbox'";
 
 pub struct Fixture {
@@ -58,7 +61,6 @@ impl Fixture {
 
     /// Like [`Fixture::start`], but with authentication. Relays log in as `relay`, who has no permissions yet.
     pub async fn start_with_users() -> Fixture {
-        const PASSWORD: &str = "the-test-password";
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, PASSWORD).unwrap();
         let environment =
@@ -66,7 +68,7 @@ impl Fixture {
         let cluster = TestCluster::start_nodes(1, &environment).await.unwrap();
         let admin = Client::connect_with(cluster.client_addresses(), patient().login("admin", PASSWORD)).unwrap();
         known(&admin).await;
-        admin.add_user("relay", Some(PASSWORD.into()), false).await.unwrap();
+        admin.add_user("relay", Some(PASSWORD.into()), false, Permission::default(), None).await.unwrap();
         let mut fixture = Fixture::around(admin, cluster).await;
         fixture.environment = vec![("DWELL_USER", "relay"), ("DWELL_PASSWORD", PASSWORD)];
         fixture
@@ -74,7 +76,7 @@ impl Fixture {
 
     /// Replaces the permissions of the user `relay`.
     pub async fn allow(&self, write: &str, recall: &str) {
-        let permission = Permission { write: write.into(), recall: Some(recall.into()), ..Default::default() };
+        let permission = Permission { write: write.into(), recall: recall.into(), ..Default::default() };
         self.client.set_permission("relay", permission).await.unwrap();
     }
 
