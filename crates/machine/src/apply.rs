@@ -118,6 +118,7 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::DeleteSchedule(command) => schedule::delete(step, &command),
         Command::ControlSchedule(command) => schedule::control(step, &command),
         Command::SetSuspension(command) => Ok(suspension::set(step, &command)),
+        Command::HoldPush(command) => Ok(topology::push::hold(step, &command)),
         Command::FireSchedules(command) => firing::fire_pending(step, command.turn),
         Command::SetStorageLimits(limits) => storage_limits::set(step, limits),
         Command::Identify(command) => Ok(step.meta.identify(&command)),

@@ -12,6 +12,7 @@ use super::namespace::{
 };
 use super::outbox::{OutboxId, OutboxReport};
 use super::policy::{DeletePolicy, Policy, SetDefaultQueueType};
+use super::push::HoldPush;
 use super::queue::{DeclareQueue, DeleteQueue, UpdateQueue};
 use super::schedule::{ControlSchedule, DeclareSchedule, DeleteSchedule, FireSchedules};
 use super::storage_limits::StorageLimits;
@@ -122,6 +123,8 @@ pub enum Command {
     DeleteProducer(DeleteProducer),
     #[prost(message, tag = "66")]
     SetSuspension(SetSuspension),
+    #[prost(message, tag = "67")]
+    HoldPush(HoldPush),
     #[prost(message, tag = "70")]
     SetStorageLimits(StorageLimits),
     /// Asks every node to erase deleted data from its files.

@@ -14,6 +14,21 @@ pub fn hide_query(url: &str) -> String {
     url.split_once('?').map_or_else(|| url.to_owned(), |(start, _)| format!("{start}{HIDDEN_QUERY}"))
 }
 
+/// A command that records a pause which a push endpoint has asked for, so that the next leader observes it too. It
+/// never shortens a pause, and does nothing if the queue is gone or has another URL.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct HoldPush {
+    /// The queue's ID.
+    #[prost(uint64, tag = "1")]
+    pub queue_id: u64,
+    /// The [URL](PushSettings::url) of the endpoint.
+    #[prost(string, tag = "2")]
+    pub url: String,
+    /// The length of the pause. It is limited to [`PushSettings::retry_after_max_ms`].
+    #[prost(uint64, tag = "3")]
+    pub delay_ms: u64,
+}
+
 /// The push settings of a queue, with defaults filled in by the server.
 ///
 /// Only a command has the secrets, `credentials` and the fields about the owner. They are stored apart from the

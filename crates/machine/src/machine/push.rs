@@ -16,6 +16,8 @@ pub struct PushQueue {
     pub owner: Owner,
     /// The reason why the queue must not be pushed.
     pub suspension: Option<Suspension>,
+    /// The end of the last [pause](crate::HoldPush), or 0. A new pause is not announced as a change.
+    pub held_until_ms: u64,
     /// The signing secrets, newest first.
     pub secrets: Vec<PushSecret>,
     /// The query and the header values that `settings` omits.
@@ -43,6 +45,7 @@ impl Machine {
             settings: queue.settings().push.as_deref()?.clone(),
             owner: record.owner(),
             suspension: Suspension::from_stored(record.suspension),
+            held_until_ms: record.held_until_ms,
             secrets: record.secrets.clone(),
             credentials: record.credentials.clone().unwrap_or_default(),
         })

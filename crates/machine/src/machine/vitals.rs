@@ -29,6 +29,8 @@ pub struct Vitals {
     pub created_at_ms: u64,
     /// Whether the queue or its namespace is paused.
     pub is_paused: bool,
+    /// The end of the last [pause](crate::HoldPush) that the queue's push endpoint has asked for, or 0.
+    pub push_held_until_ms: u64,
     /// The current message counts.
     pub counts: Counts,
     /// The cumulative counters.
@@ -151,6 +153,7 @@ impl<S: StoreRead> Probe<'_, S> {
             name: queue.name.clone(),
             created_at_ms: queue.created_at_ms,
             is_paused: queue.settings().paused || self.machine.is_paused(),
+            push_held_until_ms: queue.push_record().map_or(0, |push| push.held_until_ms),
             counts: queue.counts(),
             totals: queue.totals,
             waiting_since_ms,

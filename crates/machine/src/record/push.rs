@@ -20,6 +20,9 @@ pub(crate) struct PushRecord {
     /// The values that were given for the current URL.
     #[prost(message, optional, tag = "5")]
     pub credentials: Option<EndpointCredentials>,
+    /// The end of the last pause that the endpoint has asked for, or 0.
+    #[prost(uint64, tag = "6")]
+    pub held_until_ms: u64,
 }
 
 impl PushRecord {

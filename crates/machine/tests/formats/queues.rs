@@ -231,3 +231,16 @@ fn a_push_queue_and_a_pinned_command_match_the_recorded_files() {
     check_log("push", vec![(START_MS, commands)]);
     assert_eq!(Machine::open(&golden::rows("push")).unwrap().push_queues()[0].secrets.len(), 2);
 }
+
+#[test]
+fn a_held_push_queue_matches_the_recorded_files() {
+    let url = "https://example.com/hook";
+    let push = PushSettings { url: url.into(), retry_after_max_ms: 60_000, ..PushSettings::default() };
+    let settings = QueueSettings { push: Some(Box::new(push)), ..QueueSettings::default() };
+    let commands = vec![
+        Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..Default::default() }),
+        Command::HoldPush(dwell_machine::HoldPush { queue_id: 1, url: url.into(), delay_ms: 5_000 }),
+    ];
+    check_log("push-hold", vec![(START_MS, commands)]);
+    assert_eq!(Machine::open(&golden::rows("push-hold")).unwrap().push_queues()[0].held_until_ms, START_MS + 5_000);
+}

@@ -277,6 +277,33 @@ fn only_setting_the_url_ends_a_suspension() {
 }
 
 #[test]
+fn a_hold_belongs_to_its_url_and_is_limited_by_the_current_maximum() {
+    let with_max = |url: &str, retry_after_max_ms: u64| {
+        let push = PushSettings { url: url.into(), retry_after_max_ms, ..Default::default() };
+        QueueSettings { push: Some(Box::new(push)), ..Default::default() }
+    };
+    let mut node = Node::new(with_max("u", 9000));
+    let queue_id = node.machine.push_queues()[0].id;
+    let hold = |url: &str, delay_ms: u64| Command::HoldPush(HoldPush { queue_id, url: url.into(), delay_ms });
+    node.apply(hold("u", 0));
+    let now_ms = node.machine.push_queues()[0].held_until_ms;
+    for (command, expected_ms) in [
+        (hold("u", 5000), 5000),
+        (hold("u", 1000), 5000),
+        (Command::HoldPush(HoldPush { queue_id: queue_id + 1, url: "u".into(), delay_ms: 6000 }), 5000),
+        (hold("u", u64::MAX), 9000),
+        (update("push", with_max("u", 10_000)), 9000),
+        (update("push", with_max("u", 2000)), 2000),
+        (update("push", with_max("v", 2000)), 0),
+        (hold("u", 1000), 0),
+    ] {
+        node.apply(command.clone());
+        node.reopen();
+        assert_eq!(node.machine.push_queues()[0].held_until_ms.saturating_sub(now_ms), expected_ms, "{command:?}");
+    }
+}
+
+#[test]
 fn push_queues_are_limited_per_user_and_per_namespace() {
     let (mut node, settings) = (Node::plain(), pushing("u", None, false));
     let create = |number: u32| {

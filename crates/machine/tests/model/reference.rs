@@ -412,6 +412,7 @@ impl Reference {
             Command::PutUser(put) => self.put_user(put),
             Command::SyncExternalUser(_) => panic!("external users are tested separately"),
             Command::SetSuspension(_) => panic!("suspensions are tested separately"),
+            Command::HoldPush(_) => panic!("push is tested separately"),
             Command::RemoveUser(remove) => self.remove_user(remove),
             Command::SetClusterTime(set) => self.set_cluster_time(set),
         }

@@ -3,9 +3,12 @@
 use std::mem::take;
 
 use crate::apply::step::Step;
-use crate::command::{EndpointCredentials, HIDDEN_QUERY, Owner, PushSecret, PushSettings, QueueSettings, Suspension};
+use crate::command::{
+    EndpointCredentials, HIDDEN_QUERY, HoldPush, Owner, PushSecret, PushSettings, QueueSettings, Suspension,
+};
 use crate::effect::Effect;
 use crate::refusal::Refusal;
+use crate::reply::Reply;
 use crate::state::Queue;
 use crate::store::Store;
 
@@ -106,6 +109,10 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSett
         record.owner_id = change.sender.id;
         record.suspension = None;
     }
+    record.held_until_ms = record.held_until_ms.min(step.clock.now_ms().saturating_add(settings.retry_after_max_ms));
+    if before.is_none_or(|before| before.url != settings.url) {
+        record.held_until_ms = 0;
+    }
     // A repeated request must not displace the previous secret.
     if let Some(secret) = change.secret.filter(|secret| record.secrets.first() != Some(secret)) {
         record.secrets.insert(0, secret);
@@ -133,6 +140,20 @@ pub fn set_suspension(step: &mut Step<'_, impl Store>, id: u64, suspension: Opti
     record.suspension = suspension.map(i32::from);
     step.queues.set_push_record(step.quotas, id, Some(record));
     step.emit(Effect::PushChanged { queue: id });
+}
+
+/// Records a pause. The pusher that reports it already observes it, so this causes no [`Effect::PushChanged`].
+pub fn hold(step: &mut Step<'_, impl Store>, command: &HoldPush) -> Reply {
+    let id = command.queue_id;
+    if step.queues.pushed().contains(&id)
+        && let Some(settings) = step.queues[id].settings().push.as_ref().filter(|push| push.url == command.url)
+        && let Some(mut record) = step.queues[id].push_record().cloned()
+    {
+        let until_ms = step.clock.now_ms().saturating_add(command.delay_ms.min(settings.retry_after_max_ms));
+        record.held_until_ms = record.held_until_ms.max(until_ms);
+        step.queues.set_push_record(step.quotas, id, Some(record));
+    }
+    Reply::Done
 }
 
 /// Deletes a queue's credentials, if it has any.
