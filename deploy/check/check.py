@@ -527,6 +527,9 @@ def check_push(cases, findings):
         [policy] = [document for document in cases[case] if place(document) == "NetworkPolicy dwell"]
         is_open = {"ports": [{"port": 443, "protocol": "TCP"}]} in policy["spec"]["egress"]
         findings.expect(is_open == bool(allowed), f"{case}: the network policy does not follow push.allow")
+        reaches_proxy = {"ports": [{"port": 3128, "protocol": "TCP"}]} in policy["spec"]["egress"]
+        has_proxy = "push_proxy" in settings(stateful_set(cases[case]))
+        findings.expect(reaches_proxy == has_proxy == bool(allowed), f"{case}: push.proxy is not applied")
 
 
 def check_outbox(cases, findings):

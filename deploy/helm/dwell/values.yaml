@@ -48,9 +48,16 @@ api:
     annotations: {}
 
 push:
-  # The destinations that push queues may use: `public`, host names such as `*.example.com`, and CIDR ranges. An empty
-  # list disables HTTP push. See also `networkPolicy.push`.
+  # The destinations that push queues may use: `public`, host names such as `*.example.com`, URL prefixes and CIDR
+  # ranges. An empty list disables HTTP push. See docs/guides/push.md, and also `networkPolicy.push`.
   allow: []
+  proxy:
+    # The HTTP proxy for push requests, as `http://HOST:PORT`. The network policy allows its port.
+    url: ""
+    # A Secret whose key contains `USER:PASSWORD` for the proxy.
+    credentialsSecret:
+      name: ""
+      key: credentials
 
 # A Deployment that relays a PostgreSQL outbox. See docs/operations/kubernetes.md.
 outbox:
@@ -270,7 +277,8 @@ networkPolicy:
   objectStore:
     ports: [443]
     peers: []
-  # The destinations of `push.allow`. An empty list of peers allows any destination on these ports.
+  # The destinations of `push.allow`. An empty list of peers allows any destination on these ports. With a proxy, its
+  # port is added, so list the proxy among any peers.
   push:
     ports: [443]
     peers: []

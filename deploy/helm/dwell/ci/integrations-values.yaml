@@ -1,6 +1,10 @@
-# HTTP push to one domain, and two monitored outbox relays.
+# HTTP push to one domain through a proxy, and two monitored outbox relays.
 push:
   allow: ["*.example.com"]
+  proxy:
+    url: http://proxy.example.com:3128
+    credentialsSecret:
+      name: proxy
 outbox:
   enabled: true
   replicas: 2

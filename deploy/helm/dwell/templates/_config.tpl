@@ -50,6 +50,12 @@
 {{- with .Values.push.allow -}}
   {{- $_ := set $settings "push_allow" . -}}
 {{- end -}}
+{{- with .Values.push.proxy.url -}}
+  {{- $_ := set $settings "push_proxy" . -}}
+{{- end -}}
+{{- if .Values.push.proxy.credentialsSecret.name -}}
+  {{- $_ := set $settings "push_proxy_credentials_file" "/etc/dwell/push-proxy/credentials" -}}
+{{- end -}}
 {{- with .Values.archive.url -}}
   {{- $_ := set $settings "archive_url" . -}}
   {{- with include "dwell.repositoryKeyFile" $ -}}

@@ -40,7 +40,7 @@
 {{- fail "authentication.jwks: issuer and audience are required when configMap is set" -}}
 {{- end -}}
 {{- end -}}
-{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "join_hosts" "authentication" "node_membership" "certificate_users" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" "oidc_issuer" "oidc_client_id" "oidc_redirect_url" "oidc_groups" "archive_url" "archive_allow_unencrypted" "push_allow" -}}
+{{- range $key := list "node_id" "data_dir" "cluster_id_file" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "api_address" "api_allowed_hosts" "trusted_proxies" "members" "join" "join_hosts" "authentication" "node_membership" "certificate_users" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" "oidc_issuer" "oidc_client_id" "oidc_redirect_url" "oidc_groups" "archive_url" "archive_allow_unencrypted" "push_allow" "push_proxy" -}}
 {{- if hasKey $.Values.config $key -}}
 {{- fail (printf "config.%s is managed by the chart; remove it from your values" $key) -}}
 {{- end -}}

@@ -81,6 +81,10 @@ spec:
     {{- if .Values.push.allow }}
     # Allow requests to the endpoints of push queues.
     {{- include "dwell.egress" .Values.networkPolicy.push | nindent 4 }}
+    {{- with .Values.push.proxy.url }}
+    {{- $port := regexFind "[0-9]+$" . | atoi }}
+    {{- include "dwell.egress" (dict "ports" (list $port) "peers" $.Values.networkPolicy.push.peers) | nindent 4 }}
+    {{- end }}
     {{- end }}
     {{- with .Values.networkPolicy.collectors }}
     # Allow trace export to the collector on any port.

@@ -188,6 +188,11 @@ spec:
               mountPath: /etc/dwell/jwks
               readOnly: true
             {{- end }}
+            {{- if .Values.push.proxy.credentialsSecret.name }}
+            - name: push-proxy
+              mountPath: /etc/dwell/push-proxy
+              readOnly: true
+            {{- end }}
             {{- if or .Values.authentication.oidc.clientSecret.name .Values.authentication.oidc.caConfigMap }}
             - name: oidc
               mountPath: /etc/dwell/oidc
@@ -228,6 +233,17 @@ spec:
             items:
               - key: {{ .Values.authentication.passwordSecret.key }}
                 path: password
+        {{- end }}
+        {{- with .Values.push.proxy.credentialsSecret }}
+        {{- if .name }}
+        - name: push-proxy
+          secret:
+            secretName: {{ .name }}
+            defaultMode: 0440
+            items:
+              - key: {{ .key }}
+                path: credentials
+        {{- end }}
         {{- end }}
         {{- with .Values.authentication.oidc }}
         {{- if or .clientSecret.name .caConfigMap }}
