@@ -2,9 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use dwell_machine::check_push_path;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use url::Host;
 
+use crate::destination::Destination;
 use crate::error::Error;
 
 /// IANA's special-purpose and multicast ranges, and the address of Azure's host agent.
@@ -28,6 +30,7 @@ const SPECIAL_V4: [Ipv4Net; 15] = [
 const GLOBAL_V6: Ipv6Net = v6(0x2000, 0, 3);
 /// The special-purpose parts of [`GLOBAL_V6`]. They include Teredo and 6to4, which can embed a private IPv4 address.
 const SPECIAL_V6: [Ipv6Net; 4] = [v6(0x2001, 0, 23), v6(0x2001, 0xdb8, 32), v6(0x2002, 0, 16), v6(0x3fff, 0, 20)];
+const HOST_FORMS: &str = "the host must be `public`, an IP address, a host name, `*.DOMAIN` or `*`";
 
 const fn v4([a, b, c, d]: [u8; 4], prefix: u8) -> Ipv4Net {
     Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), prefix)
@@ -44,40 +47,145 @@ fn is_public(address: IpAddr) -> bool {
     }
 }
 
-#[derive(Debug)]
-enum Rule {
-    Public,
-    Network(IpNet),
-    Name(String),
-    /// The end of a host name, starting with a dot.
+/// The hosts that an entry covers.
+#[derive(Debug, Clone, Default, PartialEq)]
+enum Hosts {
+    /// Every host, because the entry names only addresses.
+    #[default]
+    Any,
+    /// One host, as a URL names it.
+    Exact(String),
+    /// The host names that end like this.
     Suffix(String),
 }
 
+/// One entry of the list. A part that is `None` or empty restricts nothing.
+#[derive(Debug, Clone, Default)]
+struct Rule {
+    namespace: Option<String>,
+    is_tls: Option<bool>,
+    hosts: Hosts,
+    port: Option<u16>,
+    /// The path prefix, without a final slash.
+    path: String,
+    /// The addresses at which the hosts may be reached. If there are none, these are the public addresses, because the
+    /// owner of a name can point it anywhere.
+    networks: Vec<IpNet>,
+    bypasses_proxy: bool,
+}
+
 impl Rule {
-    fn parse(entry: &str) -> Option<Rule> {
-        if entry == "public" {
-            return Some(Rule::Public);
+    /// Parses an entry, or returns what is wrong with it.
+    fn parse(entry: &str) -> Result<Rule, &'static str> {
+        let mut words = entry.split_whitespace();
+        let destination = words.next().unwrap_or_default();
+        let mut rule = match parse_network(destination) {
+            Some(network) => Rule { networks: vec![network], ..Rule::default() },
+            None => Rule::parse_destination(destination)?,
+        };
+        let is_name = rule.hosts != Hosts::Any && rule.networks.is_empty();
+        for option in words {
+            match option.split_once('=') {
+                Some(("namespace", name)) if rule.namespace.is_none() && is_name_like(name) => {
+                    rule.namespace = Some(name.to_owned());
+                }
+                Some(("namespace", _)) => return Err("`namespace=` takes one name; add an entry for each namespace"),
+                Some(("network", network)) if is_name => {
+                    rule.networks.push(parse_network(network).ok_or("`network=` takes an IP address or a CIDR range")?);
+                }
+                Some(("network", _)) => return Err("`network=` must follow a host name, `*.DOMAIN` or `*`"),
+                Some(("proxy", "none")) => rule.bypasses_proxy = true,
+                _ => return Err("the options are `namespace=NAME`, `network=RANGE` and `proxy=none`"),
+            }
         }
-        if let Ok(address) = entry.parse::<IpAddr>() {
-            return Some(Rule::Network(address.to_canonical().into()));
-        }
-        if let Ok(network) = entry.parse() {
-            return Some(Rule::Network(network));
-        }
-        let domain = entry.strip_prefix("*.");
-        let Ok(Host::Domain(name)) = Host::parse(domain.unwrap_or(entry).trim_end_matches('.')) else { return None };
-        let is_valid = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        is_valid.then(|| if domain.is_some() { Rule::Suffix(format!(".{name}")) } else { Rule::Name(name) })
+        Ok(rule)
     }
 
-    fn covers_name(&self, host: &str) -> bool {
-        let host = host.trim_end_matches('.');
-        match self {
-            Rule::Public | Rule::Network(_) => true,
-            Rule::Name(name) => host == name,
-            Rule::Suffix(suffix) => host.ends_with(suffix.as_str()),
+    /// Parses `HOST[:PORT]` or `SCHEME://HOST[:PORT][/PATH]`.
+    fn parse_destination(text: &str) -> Result<Rule, &'static str> {
+        let (is_tls, port, rest) = match text.split_once("://") {
+            Some(("https", rest)) => (Some(true), Some(443), rest),
+            Some(("http", rest)) => (Some(false), Some(80), rest),
+            Some(_) => return Err("the scheme must be `http` or `https`"),
+            None if text.contains('/') => return Err("it must be a CIDR range, or have a scheme before its path"),
+            None => (None, None, text),
+        };
+        if rest.replace(['[', ']'], "").parse::<IpNet>().is_ok() {
+            return Err("a range cannot follow a scheme; write it as in `https://* network=10.0.0.0/8`");
         }
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+            Some((host, "*")) => (host, None),
+            Some((host, port)) => (host, Some(port.parse().map_err(|_| "the port must be a number or `*`")?)),
+            None => (authority, port),
+        };
+        let (hosts, networks) = parse_host(host).ok_or(HOST_FORMS)?;
+        let path = parse_path(path).ok_or("the path must be a percent-encoded prefix, without `*`, `..` or a query")?;
+        Ok(Rule { is_tls, hosts, port, path, networks, ..Rule::default() })
     }
+
+    fn covers(&self, namespace: &str, to: &Destination) -> bool {
+        let host = to.host.trim_end_matches('.');
+        let covers_host = match &self.hosts {
+            Hosts::Any => true,
+            Hosts::Exact(name) => host == name,
+            Hosts::Suffix(suffix) => host.ends_with(suffix.as_str()),
+        };
+        covers_host
+            && self.namespace.as_ref().is_none_or(|name| name == namespace)
+            && self.is_tls.is_none_or(|is_tls| is_tls == to.is_tls)
+            && self.port.is_none_or(|port| port == to.port)
+            && self.covers_path(to.path())
+            && to.host.parse().ok().is_none_or(|address| self.covers_address(address))
+    }
+
+    fn covers_path(&self, path: &str) -> bool {
+        self.path.is_empty() || path.strip_prefix(self.path.as_str()).is_some_and(stays_below)
+    }
+
+    fn covers_address(&self, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        if self.networks.is_empty() { is_public(address) } else { self.networks.iter().any(|it| it.contains(&address)) }
+    }
+}
+
+fn parse_network(text: &str) -> Option<IpNet> {
+    text.parse::<IpAddr>().map(|address| address.to_canonical().into()).ok().or_else(|| text.parse().ok())
+}
+
+/// Parses the host of an entry. An address is also its own network.
+fn parse_host(text: &str) -> Option<(Hosts, Vec<IpNet>)> {
+    let address = |address: IpAddr, host: String| Some((Hosts::Exact(host), vec![address.to_canonical().into()]));
+    let domain = text.strip_prefix("*.");
+    let hosts = match text {
+        "public" => Hosts::Any,
+        "*" => Hosts::Suffix(String::new()),
+        _ => match Host::parse(domain.unwrap_or(text).trim_end_matches('.')).ok()? {
+            Host::Domain(name) if !is_name_like(&name) => return None,
+            Host::Domain(name) if domain.is_some() => Hosts::Suffix(format!(".{name}")),
+            Host::Domain(name) => Hosts::Exact(name),
+            // A URL may abbreviate an address, as in `10.1`, but here that is more likely a mistake.
+            Host::Ipv4(_) => return address(text.parse().ok()?, text.to_owned()),
+            Host::Ipv6(_) if domain.is_some() => return None,
+            host @ Host::Ipv6(v6) => return address(v6.into(), host.to_string().replace(['[', ']'], "")),
+        },
+    };
+    Some((hosts, Vec::new()))
+}
+
+/// Parses a path prefix, and drops its final slash.
+fn parse_path(text: &str) -> Option<String> {
+    (stays_below(text) && !text.contains('*')).then(|| text.trim_end_matches('/').to_owned())
+}
+
+fn is_name_like(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// Returns `true` if `path` is empty, or consists of segments that no server can take for a parent directory. This is the
+/// rule for the paths of messages, so an allowed URL stays allowed with any path that a publish accepts.
+fn stays_below(path: &str) -> bool {
+    path.is_empty() || path.strip_prefix('/').is_some_and(|segments| check_push_path(segments).is_ok())
 }
 
 /// A list of allowed destinations. An empty list allows nothing.
@@ -86,64 +194,51 @@ pub struct AllowList(Vec<Rule>);
 
 impl AllowList {
     pub fn parse(entries: &[String]) -> Result<AllowList, Error> {
-        let rules = entries.iter().map(|entry| Rule::parse(entry).ok_or_else(|| Error::InvalidRule(entry.clone())));
-        rules.collect::<Result<_, _>>().map(AllowList)
+        let parse = |entry: &String| Rule::parse(entry).map_err(|problem| Error::InvalidRule(entry.clone(), problem));
+        entries.iter().map(parse).collect::<Result<_, _>>().map(AllowList)
     }
 
-    /// Returns `true` if `host` may be reached at `address`.
-    pub fn allows(&self, host: &str, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        self.0.iter().any(|rule| match rule {
-            Rule::Network(network) => network.contains(&address),
-            // The owner of a name can point it at any address, so a name never opens the internal network.
-            _ => rule.covers_name(host) && is_public(address),
-        })
-    }
-
-    /// Returns `false` if `host` is refused whatever it resolves to.
-    pub fn could_allow(&self, host: &str) -> bool {
-        match host.parse() {
-            Ok(address) => self.allows(host, address),
-            Err(_) => self.0.iter().any(|rule| rule.covers_name(host)),
+    /// Returns the entries that cover a queue's URL. Fails if the URL is refused whatever its host resolves to.
+    pub fn allowance(&self, namespace: &str, to: &Destination) -> Result<Allowance, Error> {
+        let rules: Vec<Rule> = self.0.iter().filter(|rule| rule.covers(namespace, to)).cloned().collect();
+        if rules.is_empty() {
+            let scheme = if to.is_tls { "https" } else { "http" };
+            let origin = format!("{scheme}://{}", to.authority.to_str().unwrap_or(&to.host));
+            return Err(Error::NotAllowed { origin, namespace: namespace.to_owned() });
         }
+        Ok(Allowance(rules))
+    }
+}
+
+/// The entries that cover one queue's URL. They decide what the URL leaves open: its addresses, and longer paths.
+#[derive(Debug)]
+pub struct Allowance(Vec<Rule>);
+
+impl Allowance {
+    pub fn allows_address(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|rule| rule.covers_address(address))
+    }
+
+    /// Returns `true` if a request may have this path. Every entry must agree, because any may have allowed the address.
+    pub fn allows_path(&self, path: &str) -> bool {
+        self.0.iter().all(|rule| rule.covers_path(path))
+    }
+
+    pub fn bypasses_proxy(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|rule| rule.bypasses_proxy && rule.covers_address(address))
+    }
+
+    /// Returns `true` if an entry allows the host by name and gives no network, so that a proxy may resolve it.
+    pub fn lets_proxy_resolve(&self) -> bool {
+        self.0.iter().any(|rule| rule.hosts != Hosts::Any && rule.networks.is_empty() && !rule.bypasses_proxy)
+    }
+
+    /// Returns `true` if only address ranges cover the host, so that nothing but its address shows that it is meant.
+    pub fn has_only_ranges(&self) -> bool {
+        let covers_every_host = |rule: &Rule| rule.hosts == Hosts::Any || rule.hosts == Hosts::Suffix(String::new());
+        self.0.iter().all(|rule| covers_every_host(rule) && !rule.networks.is_empty())
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn allows(entry: &str, host: &str, address: &str) -> bool {
-        AllowList::parse(&[entry.to_owned()]).unwrap().allows(host, address.parse().unwrap())
-    }
-
-    #[test]
-    fn only_a_range_allows_an_internal_address() {
-        let internal = "0.0.0.0 127.0.0.1 10.1.2.3 169.254.1.1 100.64.0.1 255.255.255.255 :: ::1 fd00::1 fe80::1 \
-                        ::ffff:10.1.2.3 64:ff9b::10.1.2.3 2002:a01:203::";
-        for address in internal.split(' ') {
-            for entry in ["public", "api.example", "*.example"] {
-                assert!(!allows(entry, "api.example", address), "{entry} {address}");
-            }
-            assert!(allows(address, "api.example", address), "{address}");
-        }
-        assert!(allows("10.0.0.0/8", "api.example", "::ffff:10.1.2.3"));
-        assert!(!allows("::/0", "api.example", "::ffff:10.1.2.3"));
-        assert!(allows("public", "api.example", "2600::1"));
-    }
-
-    #[test]
-    fn names_match_whole_labels() {
-        assert!(allows("API.example", "api.example.", "1.2.3.4"));
-        assert!(allows("*.shop.example", "a.b.shop.example", "1.2.3.4"));
-        assert!(!allows("shop.example", "a.shop.example", "1.2.3.4"));
-        assert!(!allows("*.shop.example", "workshop.example", "1.2.3.4"));
-    }
-
-    #[test]
-    fn malformed_entries_are_refused() {
-        for entry in ["", "*", "a.*.example", "10.0.0.0/33", "10.1", "https://a.example", "a.example:443", "a,b"] {
-            assert!(Rule::parse(entry).is_none(), "{entry}");
-        }
-    }
-}
+mod tests;

@@ -7,11 +7,14 @@ use std::time::Duration;
 /// The settings that all push queues on a node share.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The allowed destinations: `public`, IP addresses, CIDR ranges, host names and `*.DOMAIN`. A name allows only the
-    /// host's public addresses.
+    /// The allowed destinations, in the forms that `docs/guides/push.md` describes.
     pub allow: Vec<String>,
     /// A PEM file of certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
+    /// The HTTP proxy through which connections are tunneled, as `http://HOST:PORT`.
+    pub proxy: Option<String>,
+    /// A file that contains `USER:PASSWORD` for the proxy.
+    pub proxy_credentials_file: Option<PathBuf>,
     /// The maximum number of connections that are the first of their queue. Must be at least 1.
     pub first_connections_max: usize,
     /// The maximum number of other connections.
@@ -25,6 +28,8 @@ impl Default for Config {
         Config {
             allow: Vec::new(),
             ca_file: None,
+            proxy: None,
+            proxy_credentials_file: None,
             first_connections_max: 4096,
             further_connections_max: 1024,
             memory_bytes_max: 128 << 20,
@@ -49,7 +54,7 @@ pub struct Endpoint {
     pub headers: BTreeMap<String, String>,
     /// The names of the HTTP headers that messages may set.
     pub message_headers: Vec<String>,
-    /// The longest delay that a `Retry-After` header can cause.
+    /// The longest delay that a response can cause, for its message or for the queue.
     pub retry_after_max: Duration,
 }
 

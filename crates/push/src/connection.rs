@@ -1,7 +1,6 @@
 //! HTTP/1.1 connections to allowed addresses.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +10,6 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::sync::{Mutex, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
@@ -24,13 +21,11 @@ use crate::allow_list::AllowList;
 use crate::body::Body;
 use crate::config::Config;
 use crate::destination::Destination;
+use crate::dialer::Dialer;
 use crate::error::{Error, Failure};
+use crate::proxy::Proxy;
 use crate::response;
 
-/// The time after which the host's next address is tried, if it has another.
-const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time for which new connections share the result of a DNS lookup.
-const LOOKUP_TTL: Duration = Duration::from_secs(5);
 /// The time allowed for a response's body. The status has already decided the outcome.
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time within which a request finds out that the endpoint had already closed its connection.
@@ -38,10 +33,11 @@ const STALE_WITHIN: Duration = Duration::from_secs(1);
 /// The size of a connection's buffers, which also limits a response's headers.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
-/// The addresses and certificate authorities that a node trusts.
+/// The destinations, the proxy and the certificate authorities that a node trusts.
 #[derive(Debug)]
 pub struct Trust {
-    pub allow_list: AllowList,
+    allow_list: AllowList,
+    proxy: Option<Arc<Proxy>>,
     tls: Arc<ClientConfig>,
 }
 
@@ -58,7 +54,13 @@ impl Trust {
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        Ok(Trust { allow_list: AllowList::parse(&config.allow)?, tls: Arc::new(tls) })
+        let proxy = Proxy::load(config)?.map(Arc::new);
+        Ok(Trust { allow_list: AllowList::parse(&config.allow)?, proxy, tls: Arc::new(tls) })
+    }
+
+    /// Returns a dialer for a queue of `namespace`. Fails if no entry of the allow list covers the destination.
+    pub fn dialer(&self, namespace: &str, to: &Destination) -> Result<Dialer, Error> {
+        Ok(Dialer::new(to, self.allow_list.allowance(namespace, to)?, self.proxy.clone()))
     }
 }
 
@@ -102,23 +104,19 @@ impl Drop for Connection {
     }
 }
 
-struct Lookup {
-    addresses: Vec<SocketAddr>,
-    expires_at: Instant,
-}
-
 /// An HTTP client for one destination.
 pub struct HttpClient {
     pub destination: Destination,
-    trust: Arc<Trust>,
+    dialer: Dialer,
+    tls: Arc<ClientConfig>,
     timeout: Duration,
-    lookup: Arc<Mutex<Lookup>>,
 }
 
 impl HttpClient {
-    pub fn new(destination: Destination, trust: Arc<Trust>, timeout: Duration) -> HttpClient {
-        let lookup = Arc::new(Mutex::new(Lookup { addresses: Vec::new(), expires_at: Instant::now() }));
-        HttpClient { destination, trust, timeout, lookup }
+    /// Creates a client for a queue of `namespace`. Fails if no entry of the allow list covers the destination.
+    pub fn new(namespace: &str, destination: Destination, trust: &Trust, timeout: Duration) -> Result<Self, Error> {
+        let dialer = trust.dialer(namespace, &destination)?;
+        Ok(HttpClient { destination, dialer, tls: trust.tls.clone(), timeout })
     }
 
     /// Sends a request on the connection in `kept` or a new one. Leaves the connection there if it is reusable.
@@ -149,6 +147,9 @@ impl HttpClient {
             };
             let remaining = self.timeout.saturating_sub(started.elapsed());
             let (request, sent_at) = (prepare().await?, Instant::now());
+            if !self.dialer.allowance.allows_path(request.uri().path()) {
+                return Err(Failure::InvalidMessage("its path may leave the prefix that `push_allow` permits".into()));
+            }
             let is_earlier_unanswered = std::mem::replace(may_be_running, true);
             let result = timeout(remaining, connection.sender.send_request(request)).await;
             match result.map_err(|_| Failure::Timeout(self.timeout))? {
@@ -164,50 +165,13 @@ impl HttpClient {
     }
 
     async fn connect(&self) -> Result<Connection, Failure> {
-        let stream = self.dial().await?;
-        stream.set_nodelay(true)?;
+        let stream = self.dialer.dial().await?;
         if !self.destination.is_tls {
             return Connection::over(stream).await;
         }
         let name = ServerName::try_from(self.destination.host.clone()).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(self.trust.tls.clone()).connect(name, stream).await?;
+        let stream = TlsConnector::from(self.tls.clone()).connect(name, stream).await?;
         Connection::over(stream).await
-    }
-
-    /// Opens a socket to an address that has passed the allow list. The name is not resolved again in between.
-    async fn dial(&self) -> Result<TcpStream, Failure> {
-        let (host, allow_list) = (&self.destination.host, &self.trust.allow_list);
-        let mut addresses = if allow_list.could_allow(host) { self.resolve().await? } else { Vec::new() };
-        addresses.retain(|address| allow_list.allows(host, address.ip()));
-        let last = addresses.pop().ok_or_else(|| Failure::NotAllowed(host.clone()))?;
-        for address in addresses {
-            if let Ok(Ok(stream)) = timeout(ADDRESS_TIMEOUT, TcpStream::connect(address)).await {
-                return Ok(stream);
-            }
-        }
-        Ok(TcpStream::connect(last).await?)
-    }
-
-    async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
-        let (host, port) = (self.destination.host.clone(), self.destination.port);
-        if let Ok(address) = host.parse::<IpAddr>() {
-            return Ok(vec![SocketAddr::new(address, port)]);
-        }
-        let mut lookup = self.lookup.clone().lock_owned().await;
-        if Instant::now() < lookup.expires_at {
-            return Ok(lookup.addresses.clone());
-        }
-        // A lookup cannot be cancelled, so a dead name server could fill the runtime's blocking pool. This thread holds
-        // the lock instead, which limits each queue to one lookup however many requests time out.
-        let (answer, answered) = oneshot::channel();
-        std::thread::Builder::new().name("push-dns".to_owned()).spawn(move || {
-            let result: io::Result<Vec<SocketAddr>> = (host, port).to_socket_addrs().map(Iterator::collect);
-            if let Ok(addresses) = &result {
-                *lookup = Lookup { addresses: addresses.clone(), expires_at: Instant::now() + LOOKUP_TTL };
-            }
-            let _ = answer.send(result);
-        })?;
-        answered.await.map_err(io::Error::other)?
     }
 }
 

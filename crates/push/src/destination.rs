@@ -36,6 +36,11 @@ impl Destination {
         })
     }
 
+    /// Returns the path of the queue's URL.
+    pub fn path(&self) -> &str {
+        self.target.path()
+    }
+
     /// Returns the path and query of a request, with the additions that its message has [chosen](PushRequest).
     pub fn target(&self, chosen: &PushRequest<'_>) -> Result<Uri, Failure> {
         let mut target = self.target.path().to_owned();

@@ -5,18 +5,22 @@
 //! worker. Neither the queue's owner, nor its publishers, nor the endpoint is trusted.
 //!
 //! The crate uses hyper's connections directly. A pooling client can neither limit its open connections nor share them
-//! fairly between queues. Proxies and redirects, which would bypass the allow list, do not exist at this level.
+//! fairly between queues. Redirects and proxy variables, which would bypass the allow list, do not exist at this level.
 
 mod error;
 mod config;
-mod allow_list;
 mod destination;
+mod allow_list;
 mod signature;
 mod request;
 mod body;
 mod response;
+mod resolver;
+mod proxy;
+mod dialer;
 mod connection;
 mod budget;
+mod throttle;
 mod metrics;
 mod worker;
 mod pusher;

@@ -45,10 +45,10 @@ impl Metrics {
             Ok(()) => "delivered",
             Err(Failure::Status { .. }) => "error_status",
             Err(Failure::Timeout(_)) => "timeout",
-            Err(Failure::Connect(_) | Failure::Http(_)) => "connection_failed",
+            Err(Failure::Connect(_) | Failure::Proxy(_) | Failure::Http(_)) => "connection_failed",
             Err(Failure::NotAllowed(_)) => "not_allowed",
             Err(Failure::InvalidMessage(_)) => "invalid_message",
-            Err(Failure::Unreadable | Failure::Replaced | Failure::Revoked) => return,
+            Err(Failure::Unreadable | Failure::Replaced | Failure::Held | Failure::Revoked) => return,
         };
         self.attempts.with_label_values(&[outcome]).inc();
         self.duration.observe(duration.as_secs_f64());

@@ -1,19 +1,28 @@
 //! The entry point, which holds the state that a node's push queues share.
 
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dwell_client::Client;
 use prometheus::Registry;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::budget::Budget;
 use crate::config::{Config, Endpoint};
 use crate::connection::{HttpClient, Trust};
 use crate::destination::Destination;
-use crate::error::Error;
+use crate::error::{Error, Failure};
 use crate::metrics::Metrics;
 use crate::signature::Signer;
 use crate::worker::Worker;
+
+/// The time for which a check waits for DNS. Each connection checks its address anyway.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of DNS lookups for checks. Each needs a thread.
+const CHECK_LOOKUPS_MAX: usize = 32;
 
 /// The push service of a node. Clones share its limits and metrics.
 #[derive(Debug, Clone)]
@@ -21,6 +30,7 @@ pub struct Pusher {
     trust: Arc<Trust>,
     budget: Budget,
     metrics: Metrics,
+    lookups: Arc<Semaphore>,
 }
 
 impl Pusher {
@@ -28,43 +38,71 @@ impl Pusher {
     ///
     /// # Errors
     ///
-    /// Fails if the allow list or the CA file is invalid, or if the metrics are already registered.
+    /// Fails if the allow list, the proxy or the CA file is invalid, or if the metrics are already registered.
     pub fn new(config: Config, registry: &Registry) -> Result<Pusher, Error> {
         let (trust, budget) = (Arc::new(Trust::load(&config)?), Budget::new(&config));
-        Ok(Pusher { trust, metrics: Metrics::register(registry, &budget)?, budget })
+        let lookups = Arc::new(Semaphore::new(CHECK_LOOKUPS_MAX));
+        Ok(Pusher { trust, metrics: Metrics::register(registry, &budget)?, budget, lookups })
     }
 
-    /// Checks a URL as far as possible without resolving its host. Each connection checks its address again.
+    /// Checks the URL of a queue in `namespace`, and the addresses of its host if DNS answers promptly.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::InvalidUrl`] or [`Error::NotAllowed`].
-    pub fn check(&self, url: &str) -> Result<(), Error> {
-        let host = Destination::parse(url)?.host;
-        if self.trust.allow_list.could_allow(&host) { Ok(()) } else { Err(Error::NotAllowed(host)) }
+    /// Returns [`Error::InvalidUrl`], [`Error::NotAllowed`], [`Error::NoAllowedAddress`] or [`Error::Unresolved`].
+    pub async fn check(&self, namespace: &str, url: &str) -> Result<(), Error> {
+        let destination = Destination::parse(url)?;
+        let dialer = self.trust.dialer(namespace, &destination)?;
+        if destination.host.parse::<IpAddr>().is_ok() {
+            return Ok(());
+        }
+        let has_only_ranges = dialer.allowance.has_only_ranges();
+        let lookup = async {
+            let permit = self.lookups.clone().acquire_owned().await.ok()?;
+            // A lookup cannot be cancelled, so it keeps its permit after the timeout.
+            let task = tokio::spawn(async move {
+                let _permit = permit;
+                dialer.routes().await
+            });
+            task.await.ok()?.err()
+        };
+        match timeout(CHECK_TIMEOUT, lookup).await.ok().flatten() {
+            Some(Failure::NotAllowed(host)) => Err(Error::NoAllowedAddress(host)),
+            Some(_) if has_only_ranges => Err(Error::Unresolved(destination.host)),
+            _ => Ok(()),
+        }
     }
 
     /// Pushes the messages of `queue` until `stop` is cancelled. It then starts no more requests, and completes those
     /// in flight, unless the queue gets another URL. Dropping the future aborts them.
     ///
+    /// No request starts before the time in `held_until`, which a 429 response advances. Give all runs for the same
+    /// queue and URL the same channel.
+    ///
     /// # Errors
     ///
-    /// Fails if [`Pusher::check`] does, so that a misconfigured node uses up no attempts, or if the consumer fails. A
+    /// Fails if the URL is not allowed, so that a misconfigured node uses up no attempts, or if the consumer fails. A
     /// failed request is not an error: it is recorded on its message.
     pub async fn run(
         &self,
         client: Client,
         queue: String,
         endpoint: Endpoint,
+        held_until: watch::Sender<Instant>,
         stop: CancellationToken,
     ) -> Result<(), Error> {
-        self.check(&endpoint.url)?;
         let worker = Arc::new(Worker {
-            http: HttpClient::new(Destination::parse(&endpoint.url)?, self.trust.clone(), endpoint.timeout),
+            http: HttpClient::new(
+                client.namespace(),
+                Destination::parse(&endpoint.url)?,
+                &self.trust,
+                endpoint.timeout,
+            )?,
             signer: Signer::new(&endpoint.keys),
             budget: self.budget.for_queue(client.namespace(), &queue),
             metrics: self.metrics.clone(),
             replaced: CancellationToken::new(),
+            held_until,
             client,
             endpoint,
         });

@@ -43,7 +43,7 @@ pub fn check(head: &Parts, excerpt: &[u8]) -> Result<(), Failure> {
     };
     let header = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
     let retry_after = header.and_then(|value| parse_retry_after(value, SystemTime::now())).unwrap_or_default();
-    Err(Failure::Status { status: head.status.as_u16(), excerpt: excerpt.to_owned(), retry_after })
+    Err(Failure::Status { status: head.status, excerpt: excerpt.to_owned(), retry_after })
 }
 
 /// Parses seconds, or a future date in any of HTTP's three forms.

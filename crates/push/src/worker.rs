@@ -6,15 +6,16 @@
 use std::mem::take;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dwell_client::{Client, ConsumeOptions, Delivery, Error, FailureReport};
 use dwell_machine::hide_query;
 use dwell_pools::Payload;
-use http::Request;
+use http::{Request, StatusCode};
+use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::body::Body;
@@ -25,6 +26,7 @@ use crate::error::Failure;
 use crate::metrics::Metrics;
 use crate::request::{Attempt, redact};
 use crate::signature::Signer;
+use crate::throttle::Throttle;
 
 /// The worker name in consumer lists and histories.
 const NAME: &str = "push";
@@ -54,14 +56,18 @@ pub struct Worker {
     pub metrics: Metrics,
     /// The signal to abort all requests, whose leases would use up the concurrency of the queue's new URL.
     pub replaced: CancellationToken,
+    /// The time before which no request may start.
+    pub held_until: watch::Sender<Instant>,
 }
 
 impl Worker {
     /// Pushes messages until `stop` is cancelled, and then waits for the requests in flight.
     pub async fn run(self: &Arc<Self>, queue: String, stop: &CancellationToken) -> Result<(), Error> {
         let mut slots = Slots::new(self.budget.clone(), self.endpoint.concurrency);
-        let mut credit = slots.credit();
+        let mut throttle = Throttle::new(self.held_until.clone(), self.endpoint.retry_after_max);
+        let mut credit = throttle.limit(slots.credit());
         let mut options = ConsumeOptions::default().worker(NAME).credit(credit).session_timeout(SESSION_TIMEOUT);
+        options.credit_max = self.endpoint.concurrency;
         options.memory = Some(self.budget.delivery_memory());
         let mut url_change = pin!(self.wait_for_new_url(queue.clone()));
         // These outlive the consumer, because dropping a delivery before it would count as an attempt.
@@ -75,6 +81,7 @@ impl Worker {
                 Some(finished) = requests.join_next() => {
                     let (delivery, slot, outcome) = finished.map_err(|_| Error::Closed)?;
                     slots.release(slot, &outcome.result);
+                    throttle.record(&outcome.result);
                     unsettled = Some((delivery, Some(outcome)));
                 }
                 () = stop.cancelled(), if !is_stopping => {
@@ -88,7 +95,7 @@ impl Worker {
                         Err(_) if is_stopping => continue,
                         delivery => delivery?,
                     };
-                    if !stop.is_cancelled() && let Some(slot) = slots.take() {
+                    if !stop.is_cancelled() && !self.is_held() && let Some(slot) = slots.take() {
                         requests.spawn(self.clone().push(delivery, slot));
                     } else {
                         // Only a slot accounts for the memory of a message.
@@ -97,10 +104,12 @@ impl Worker {
                     }
                 }
                 () = slots.adjust() => {}
+                () = throttle.changed() => {}
             }
             // The credit changes first, because a settlement makes room for the next delivery.
-            if !is_stopping && credit != slots.credit() {
-                credit = slots.credit();
+            let wanted = throttle.limit(slots.credit());
+            if !is_stopping && credit != wanted {
+                credit = wanted;
                 consumer.set_credit(credit).await?;
             }
             if let Some((delivery, outcome)) = unsettled {
@@ -111,6 +120,10 @@ impl Worker {
         drop(slots);
         while settlements.join_next().await.is_some() {}
         consumer.close().await
+    }
+
+    fn is_held(&self) -> bool {
+        Instant::now() < *self.held_until.borrow()
     }
 
     /// Waits until the queue has another URL. That can happen long after this worker was stopped, under another leader.
@@ -139,7 +152,11 @@ impl Worker {
             group: take(&mut delivery.group),
         };
         let (omitted_bytes, started) = (delivery.omitted_bytes as usize, Instant::now());
-        let prepare = || self.prepare(&attempt, omitted_bytes);
+        // Connecting and loading take time, in which another request may have been answered with 429.
+        let prepare = || async {
+            let request = self.prepare(&attempt, omitted_bytes).await?;
+            if self.is_held() { Err(Failure::Held) } else { Ok(request) }
+        };
         let mut may_be_running = false;
         let mut result = tokio::select! {
             biased;
@@ -159,13 +176,15 @@ impl Worker {
         let may_be_running = outcome.as_ref().is_some_and(|outcome| outcome.may_be_running);
         let report = |failure: &Failure| FailureReport::from_error(failure).worker(NAME).may_be_running(may_be_running);
         let settled = match &outcome.map(|outcome| outcome.result) {
-            Some(Err(Failure::Replaced)) if may_be_running => delivery.requeue_running(None).await,
+            Some(Err(Failure::Replaced | Failure::Held)) if may_be_running => delivery.requeue_running(None).await,
             Some(Err(Failure::Unreadable)) if may_be_running => delivery.requeue_running(Some(RELOAD_DELAY)).await,
-            None | Some(Err(Failure::Replaced)) => delivery.requeue().await,
+            None | Some(Err(Failure::Replaced | Failure::Held)) => delivery.requeue().await,
             Some(Ok(())) => delivery.ack().await,
             Some(Err(Failure::Revoked)) => Ok(()),
             Some(Err(Failure::Unreadable)) => delivery.snooze(RELOAD_DELAY).await,
-            Some(Err(failure @ Failure::InvalidMessage(_))) => delivery.reject_with_error(report(failure)).await,
+            Some(Err(failure @ (Failure::InvalidMessage(_) | Failure::Status { status: StatusCode::GONE, .. }))) => {
+                delivery.reject_with_error(report(failure)).await
+            }
             Some(Err(failure @ Failure::Status { retry_after, .. })) => {
                 delivery.retry_after(self.endpoint.retry_after_max.min(*retry_after), report(failure)).await
             }

@@ -70,7 +70,7 @@ pub use node::http::{ENROLMENT_PATH, ENROLMENT_STARTED, READY_FOR_DEFAULT_PATH};
 pub use node::preflight::preflight;
 pub use node::run::run;
 pub use node::test_server::TestServer;
-pub use pusher::{PushError, PushTask, Pusher};
+pub use pusher::{PushError, PushTask, Pusher, UrlProblem};
 pub use shell::shell_word;
 pub use single_sign_on::mapping::GroupMapping;
 pub use single_sign_on::provider::{ExternalAccount, IdentityProvider, SignOnError};

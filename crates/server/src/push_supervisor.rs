@@ -4,6 +4,8 @@
 //! [suspended](crate::broker::owner_enforcer). It is stopped by a signal, so the requests that it has started
 //! finish beside those of its successor.
 
+mod hold;
+
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
@@ -17,6 +19,7 @@ use futures::FutureExt as _;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::hold::Hold;
 use crate::auth::NODE_USER;
 use crate::broker::convert::push_settings;
 use crate::broker::replicas::{Replica, Replicas};
@@ -28,6 +31,8 @@ use crate::router::node_broker::NodeBroker;
 
 /// The pause before a failed read or a failed pusher is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The longest pause between two checks of a URL that is not allowed. A check can cause a DNS lookup.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(16);
 
 /// Starts a supervisor for `default`, and for each replica that this node opens.
 pub async fn supervise(system: Resources, replicas: Replicas, router: Arc<Router>) {
@@ -61,6 +66,7 @@ struct Supervised {
     /// Cancelled once the queue has changed.
     stop: CancellationToken,
     suspension: Option<Suspension>,
+    hold: Hold,
     _problem: PushProblem,
     _guard: DropGuard,
 }
@@ -106,22 +112,24 @@ impl Supervisor {
             let suspension = queue.suspension.or_else(|| self.resources.access.suspension(&queue.into()));
             match running.remove(&queue.id) {
                 Some(kept) if !kept.stop.is_cancelled() && kept.suspension == suspension => (queue.id, kept),
-                _ => (queue.id, self.start(queue, suspension)),
+                previous => (queue.id, self.start(queue, suspension, previous.map(|it| it.hold))),
             }
         };
         queues.iter().map(entry).collect()
     }
 
-    fn start(&self, queue: &PushQueue, suspension: Option<Suspension>) -> Supervised {
+    fn start(&self, queue: &PushQueue, suspension: Option<Suspension>, previous: Option<Hold>) -> Supervised {
         let Resources { group, dispatcher, namespace, pusher, queue_monitor, stopping, .. } = &self.resources;
         let problem = queue_monitor.track_push(group.group_id, queue.id);
         let stop = dispatcher.push_changes().token(queue.id);
+        let hold = Hold::new(group, queue, previous);
         let task = PushTask {
             broker: Arc::new(NodeBroker::acting_as(self.router.clone(), user(queue))),
             namespace: namespace.name().to_owned(),
             queue: queue.name.clone(),
             settings: settings_with_credentials(queue),
             secrets: queue.secrets.iter().map(|secret| secret.key.clone()).collect(),
+            held_until: hold.until.clone(),
             stop: stop.clone(),
         };
         if let Some(suspension) = suspension {
@@ -130,7 +138,7 @@ impl Supervisor {
             let guard = stopping.pusher_guard();
             group.spawn(keep_pushing(pusher.clone(), task, problem.clone()).map(move |()| drop(guard)));
         }
-        Supervised { stop: stop.clone(), suspension, _problem: problem, _guard: stop.drop_guard() }
+        Supervised { stop: stop.clone(), suspension, hold, _problem: problem, _guard: stop.drop_guard() }
     }
 }
 
@@ -151,7 +159,7 @@ async fn push_queues(group: &Group) -> Option<Vec<PushQueue>> {
 
 /// Runs a pusher until it is told to stop, and restarts it if it fails.
 async fn keep_pushing(pusher: Arc<dyn Pusher>, task: PushTask, problem: PushProblem) {
-    while !task.stop.is_cancelled() {
+    while task.stop.run_until_cancelled(wait_until_allowed(&*pusher, &task, &problem)).await.is_some() {
         let previous = problem.lock().take();
         let reason = match AssertUnwindSafe(pusher.run(task.clone())).catch_unwind().await {
             _ if task.stop.is_cancelled() => return,
@@ -164,6 +172,19 @@ async fn keep_pushing(pusher: Arc<dyn Pusher>, task: PushTask, problem: PushProb
         if !is_stopped && previous.as_ref() != Some(&reason) {
             warn(&task, &reason);
         }
+    }
+}
+
+/// Waits until the queue's URL passes the allow list, so that a URL which does not uses up no attempts.
+async fn wait_until_allowed(pusher: &dyn Pusher, task: &PushTask, problem: &PushProblem) {
+    let mut interval = RETRY_AFTER;
+    while let Err(error) = pusher.check(&task.namespace, &task.settings.url).await {
+        let reason = error.to_string();
+        if problem.lock().replace(reason.clone()).as_ref() != Some(&reason) {
+            warn(task, &reason);
+        }
+        tokio::time::sleep(interval).await;
+        interval = CHECK_INTERVAL_MAX.min(interval * 2);
     }
 }
 

@@ -5,15 +5,28 @@ use std::sync::Arc;
 use dwell_api::Broker;
 use dwell_proto::v1;
 use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// An error of a [`Pusher`]. Users who can view the queue see its text, so it must not contain secrets.
 pub type PushError = Box<dyn std::error::Error + Send + Sync>;
 
+/// The reason that messages cannot be pushed to a URL.
+#[derive(Debug, thiserror::Error)]
+pub enum UrlProblem {
+    /// The URL is invalid, or is known not to be allowed.
+    #[error("{0}")]
+    Refused(PushError),
+    /// The URL may become allowed once its host resolves. A queue can be declared with it, and waits.
+    #[error("{0}")]
+    Unresolved(PushError),
+}
+
 /// A consumer that posts messages to URLs. A node has one for all its queues.
 pub trait Pusher: Send + Sync {
-    /// Checks a URL against the allow list, as far as that is possible without resolving its host.
-    fn check(&self, url: &str) -> Result<(), PushError>;
+    /// Checks the URL of a queue in `namespace` against the allow list. This may wait briefly for DNS.
+    fn check<'a>(&'a self, namespace: &'a str, url: &'a str) -> BoxFuture<'a, Result<(), UrlProblem>>;
 
     /// Pushes a queue's messages until [`PushTask::stop`] is cancelled. After an error, the node calls this again.
     fn run(&self, task: PushTask) -> BoxFuture<'_, Result<(), PushError>>;
@@ -32,6 +45,9 @@ pub struct PushTask {
     pub settings: v1::PushSettings,
     /// The decoded signing secrets, newest first.
     pub secrets: Vec<Vec<u8>>,
+    /// The time before which no request may start. The pusher advances it when the endpoint asks for a pause, and the
+    /// node keeps it through updates and failovers.
+    pub held_until: watch::Sender<Instant>,
     /// The signal to start no more requests, to settle those in progress, and to return.
     pub stop: CancellationToken,
 }
@@ -40,14 +56,15 @@ pub struct PushTask {
 #[derive(Debug)]
 pub struct NoPusher;
 
+const DISABLED: &str = "push is disabled on this server; list the destination in `push_allow` on every node, which \
+    needs a build with the `push` feature";
+
 impl Pusher for NoPusher {
-    fn check(&self, _: &str) -> Result<(), PushError> {
-        Err("push is disabled on this server; list the destination in `push_allow` on every node, which needs a build \
-             with the `push` feature"
-            .into())
+    fn check<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Result<(), UrlProblem>> {
+        Box::pin(async { Err(UrlProblem::Refused(DISABLED.into())) })
     }
 
-    fn run(&self, task: PushTask) -> BoxFuture<'_, Result<(), PushError>> {
-        Box::pin(std::future::ready(self.check(&task.settings.url)))
+    fn run(&self, _: PushTask) -> BoxFuture<'_, Result<(), PushError>> {
+        Box::pin(async { Err(DISABLED.into()) })
     }
 }

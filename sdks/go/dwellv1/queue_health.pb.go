@@ -100,7 +100,8 @@ const (
 	WaitCause_WAIT_CAUSE_PAUSED WaitCause = 2
 	// The queue has reached `concurrency_max`, or the message's group has reached `group_concurrency_max`.
 	WaitCause_WAIT_CAUSE_CONCURRENCY_LIMIT WaitCause = 3
-	// The queue has reached `rate_limit`, or the message's group has reached `group_rate_limit`.
+	// The queue has reached `rate_limit`, or the message's group has reached `group_rate_limit`, or the push endpoint
+	// has answered 429.
 	WaitCause_WAIT_CAUSE_RATE_LIMIT WaitCause = 4
 	// An earlier message of the same group is running or awaits a retry.
 	WaitCause_WAIT_CAUSE_BLOCKED_GROUP WaitCause = 5

@@ -759,7 +759,8 @@ func (x *QueueSettings) GetPush() *PushSettings {
 }
 
 // The delivery of a queue's messages as HTTP requests. A 2xx response acknowledges the message, and any other result is
-// a failed attempt. Defaults are reported with their values.
+// a failed attempt. A 410 also rejects the message, and a 429 also holds back the queue. Defaults are reported with
+// their values.
 type PushSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required. The `http` or `https` URL, at most 2,048 bytes. The server's `push_allow` setting must permit it. Its

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dwell_client::{Client, ClientOptions, PushFormat, PushSettings};
 use dwell_push::{Endpoint, Format, INLINE_BYTES_MAX};
-use dwell_server::{Config, MemoryBudget, PushError, PushTask, Pusher};
+use dwell_server::{Config, MemoryBudget, PushError, PushTask, Pusher, UrlProblem};
 use futures::future::BoxFuture;
 use prometheus::Registry;
 
@@ -15,6 +15,8 @@ pub fn open(config: &Config, registry: &Registry) -> anyhow::Result<Arc<dyn Push
     let config = dwell_push::Config {
         allow: config.push_allow.clone(),
         ca_file: config.push_ca_file.clone(),
+        proxy: config.push_proxy.clone(),
+        proxy_credentials_file: config.push_proxy_credentials_file.clone(),
         first_connections_max: budget.push_first_connections_max(),
         further_connections_max: budget.push_further_connections_max(),
         memory_bytes_max: budget.push_message_bytes(),
@@ -25,16 +27,21 @@ pub fn open(config: &Config, registry: &Registry) -> anyhow::Result<Arc<dyn Push
 struct HttpPusher(dwell_push::Pusher);
 
 impl Pusher for HttpPusher {
-    fn check(&self, url: &str) -> Result<(), PushError> {
-        Ok(self.0.check(url)?)
+    fn check<'a>(&'a self, namespace: &'a str, url: &'a str) -> BoxFuture<'a, Result<(), UrlProblem>> {
+        Box::pin(async move {
+            self.0.check(namespace, url).await.map_err(|error| match error {
+                dwell_push::Error::Unresolved(_) => UrlProblem::Unresolved(error.into()),
+                _ => UrlProblem::Refused(error.into()),
+            })
+        })
     }
 
     fn run(&self, task: PushTask) -> BoxFuture<'_, Result<(), PushError>> {
-        let PushTask { broker, namespace, queue, settings, secrets, stop } = task;
+        let PushTask { broker, namespace, queue, settings, secrets, held_until, stop } = task;
         Box::pin(async move {
             let options = ClientOptions::default().namespace(namespace).message_bytes_max(INLINE_BYTES_MAX);
             let client = Client::with_broker(broker, options)?;
-            Ok(self.0.run(client, queue, endpoint(settings, secrets), stop).await?)
+            Ok(self.0.run(client, queue, endpoint(settings, secrets), held_until, stop).await?)
         })
     }
 }

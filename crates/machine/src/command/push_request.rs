@@ -68,7 +68,7 @@ impl<'a> PushRequest<'a> {
             let mut parts = suffix.strip_prefix('/').unwrap_or(suffix).splitn(2, '?');
             request.path = parts.next().unwrap_or_default();
             request.query = parts.next();
-            check_path(request.path)?;
+            check_push_path(request.path)?;
             let is_query_byte = |byte: u8| byte.is_ascii_graphic() && !b"\"#<>".contains(&byte);
             if !request.query.unwrap_or_default().bytes().all(is_query_byte) {
                 return Err(Unpushable::PathMalformed);
@@ -121,7 +121,10 @@ pub fn is_http_header_value(value: &str) -> bool {
 
 /// Checks that `path` is valid in a URL, and that no server can take a part of it for a parent directory. Servers
 /// differ in how they treat escapes, backslashes and semicolons, so this assumes the worst of each.
-fn check_path(path: &str) -> Result<(), Unpushable> {
+///
+/// # Errors
+/// Fails if it is malformed or could escape. It must not start with a slash.
+pub fn check_push_path(path: &str) -> Result<(), Unpushable> {
     let is_path_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/%".contains(&byte);
     if !path.bytes().all(is_path_byte)
         || path.split_terminator('/').any(str::is_empty)

@@ -6,11 +6,18 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use super::*;
 
+mod slow;
+
 const OK: &str = "HTTP/1.1 204 No Content\r\n\r\n";
 
 fn client(url: &str, allow: &str, ca_file: Option<&Path>) -> HttpClient {
     let config = Config { allow: vec![allow.to_owned()], ca_file: ca_file.map(Path::to_path_buf), ..Config::default() };
-    HttpClient::new(Destination::parse(url).unwrap(), Arc::new(Trust::load(&config).unwrap()), Duration::from_secs(60))
+    client_with(url, &config)
+}
+
+fn client_with(url: &str, config: &Config) -> HttpClient {
+    let trust = Trust::load(config).unwrap();
+    HttpClient::new("shop", Destination::parse(url).unwrap(), &trust, Duration::from_secs(60)).unwrap()
 }
 
 fn empty() -> impl Future<Output = Result<Request<Body>, Failure>> {
@@ -45,13 +52,25 @@ async fn serve(connections: usize, response: &str) -> HttpClient {
 }
 
 #[tokio::test]
-async fn the_allow_list_applies_to_literals_and_resolved_addresses() {
-    let port = serve(1, OK).await.destination.port;
-    for (host, allow) in [("localhost", "localhost"), ("127.0.0.1", "public"), ("[::ffff:127.0.0.1]", "::/0")] {
-        let result = send(&client(&format!("http://{host}:{port}"), allow, None)).await;
-        assert!(matches!(result, Err(Failure::NotAllowed(_))), "{host}: {result:?}");
+async fn the_allow_list_applies_to_resolved_addresses() {
+    let url = format!("http://localhost:{}", serve(2, OK).await.destination.port);
+    for allow in ["localhost", "public", "localhost network=10.0.0.0/8"] {
+        let result = send(&client(&url, allow, None)).await;
+        assert!(matches!(result, Err(Failure::NotAllowed(_))), "{allow}: {result:?}");
     }
-    send(&client(&format!("http://localhost:{port}"), "127.0.0.0/8", None)).await.unwrap();
+    for allow in ["127.0.0.0/8", "localhost network=127.0.0.0/8"] {
+        send(&client(&url, allow, None)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_allow_list_applies_to_the_path_of_each_request() {
+    let url = format!("http://127.0.0.1:{}/hooks", serve(2, OK).await.destination.port);
+    let client = client(&url, &url, None);
+    for (path, is_sent) in [("/admin", false), ("/hooks/a", true)] {
+        let prepare = || std::future::ready(Ok(Request::post(path).body(Body::Inline(None)).unwrap()));
+        assert_eq!(client.send(&mut None, &mut false, prepare).await.is_ok(), is_sent, "{path}");
+    }
 }
 
 #[tokio::test]
@@ -142,8 +161,8 @@ async fn an_aborted_request_may_be_running() {
     assert!(may_be_running);
 }
 
-#[tokio::test]
-async fn https_needs_a_trusted_certificate_for_the_host() {
+/// Starts an HTTPS server for `localhost`. Returns its port, and a file with its certificate.
+async fn serve_tls() -> (u16, tempfile::NamedTempFile) {
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     assert!(read_authorities(file.path()).is_err());
@@ -160,6 +179,12 @@ async fn https_needs_a_trusted_certificate_for_the_host() {
             }
         }
     });
+    (port, file)
+}
+
+#[tokio::test]
+async fn https_needs_a_trusted_certificate_for_the_host() {
+    let (port, file) = serve_tls().await;
     let trusted = Some(file.path());
     for (host, ca_file, succeeds) in
         [("localhost", None, false), ("127.0.0.1", trusted, false), ("localhost", trusted, true)]

@@ -329,6 +329,7 @@ impl Config {
             &self.peer_tls_key_file,
             &self.initial_password_file,
             &self.oidc_client_secret_file,
+            &self.push_proxy_credentials_file,
         ];
         let is_open = |file: &PathBuf| std::fs::metadata(file).is_ok_and(|file| file.permissions().mode() & 0o007 != 0);
         let open: BTreeSet<&PathBuf> = secrets.into_iter().flatten().filter(|file| is_open(file)).collect();

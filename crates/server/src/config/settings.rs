@@ -298,12 +298,18 @@ settings! {
     /// The maximum number of concurrent client connections. This limit is capped at a quarter of the process's open
     /// file limit. A single IP address can use at most half of the capacity left over by other addresses.
     connections_max: usize = 10_000, limits = 10..=1_000_000;
-    /// The destinations to which queues may push: `public`, IP addresses, CIDR ranges, host names and `*.DOMAIN`. A name
-    /// allows only the host's public addresses. If empty, push is disabled. Use the same list on every node. See
-    /// docs/operations/security.md.
-    push_allow: Vec<String> = Vec::new(), example = r#"["hooks.example.com", "10.0.8.0/24"]"#;
+    /// The destinations to which queues may push: `public`, IP addresses, CIDR ranges, host names, `*.DOMAIN` and URL
+    /// prefixes. An entry can continue with `namespace=NAME`, `network=RANGE` and `proxy=none`. Without `network`, a name
+    /// allows only public addresses. If empty, push is disabled. Use the same list on every node. See
+    /// docs/guides/push.md.
+    push_allow: Vec<String> = Vec::new(), example = r#"["https://example.com/hooks namespace=shop", "10.0.8.0/24"]"#;
     /// A PEM file of certificate authorities that push requests trust in addition to the system's.
     push_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/push-ca.pem""#;
+    /// The HTTP proxy through which push connections are tunneled with `CONNECT`, as `http://HOST:PORT`. Environment
+    /// variables such as `HTTPS_PROXY` are ignored. See docs/guides/push.md.
+    push_proxy: Option<String> = None, example = r#""http://proxy.example.com:3128""#;
+    /// A file that contains `USER:PASSWORD` for Basic authentication at `push_proxy`. It is read when the node starts.
+    push_proxy_credentials_file: Option<PathBuf> = None, example = r#""/etc/dwell/push-proxy-credentials""#;
     /// The memory for push requests, if `push_allow` is set. Each 256 KiB allows one connection besides each queue's
     /// first, up to a sixteenth of the open file limit. If 0, the node uses 1/16 of the memory limit (1/32 below
     /// 1 GiB), up to 256 MiB.

@@ -31,7 +31,7 @@ impl Assessment {
             QueueStatus::Failing
         } else if *is_paused {
             QueueStatus::Paused
-        } else if obstacle.as_ref().is_some_and(|obstacle| *obstacle != Obstacle::AwaitingExpiry) {
+        } else if self.is_held() || obstacle.as_ref().is_some_and(|obstacle| *obstacle != Obstacle::AwaitingExpiry) {
             QueueStatus::Waiting
         } else {
             QueueStatus::Healthy
@@ -40,6 +40,9 @@ impl Assessment {
 
     /// Returns the reason that messages wait.
     pub fn cause(&self) -> WaitCause {
+        if self.is_held() {
+            return WaitCause::RateLimit;
+        }
         self.obstacle().map_or(WaitCause::Unspecified, |obstacle| match obstacle {
             Obstacle::Paused => WaitCause::Paused,
             Obstacle::NamespacePaused => WaitCause::NamespacePaused,
@@ -91,7 +94,15 @@ impl Assessment {
         failures > 0 && failures.saturating_mul(100) >= attempts.saturating_mul(FAILING_PERCENT)
     }
 
+    /// Returns whether messages wait because the push endpoint has asked for a pause, and for no longer-lasting reason.
+    fn is_held(&self) -> bool {
+        self.now_ms < self.vitals.push_held_until_ms && !self.vitals.is_paused && self.push_problem.is_none()
+    }
+
     fn obstacle(&self) -> Option<&Obstacle> {
+        if self.is_held() {
+            return None;
+        }
         // A worker that polls has neither a session nor a lease between two messages.
         let is_polled = self.rates().is_some_and(|rates| rates.acknowledged > 0.0);
         match self.vitals.obstacle.as_ref()? {
@@ -104,6 +115,10 @@ impl Assessment {
         let (counts, Activity { attempts, failures, .. }) = (self.vitals.counts, self.activity);
         let mut sentences = Vec::new();
         sentences.extend(self.push_problem.iter().map(|problem| format!("Push has stopped: {problem}.")));
+        if self.is_held() {
+            let wait = plural((self.vitals.push_held_until_ms - self.now_ms).div_ceil(1000), "second");
+            sentences.push(format!("The endpoint answered 429 (Too Many Requests), so push resumes in {wait}."));
+        }
         if self.fails_often() {
             let (attempts, minutes) = (plural(attempts, "attempt"), FAILURE_WINDOW_MS / 60_000);
             sentences.push(format!("{failures} of {attempts} failed in the last {minutes} minutes."));
@@ -247,6 +262,17 @@ mod tests {
         assert_eq!(health.status(), QueueStatus::Paused);
         assert!(health.explanation.starts_with("The namespace is paused"), "{health:?}");
         assert!(health.explanation.contains("1 failed message"), "{health:?}");
+    }
+
+    #[test]
+    fn a_push_hold_is_the_cause_until_it_ends() {
+        let mut queue = waiting(Obstacle::SlowEndpoint, 500);
+        queue.vitals.push_held_until_ms = 2000;
+        let health = queue.to_api(false);
+        assert_eq!((health.status(), health.cause()), (QueueStatus::Waiting, WaitCause::RateLimit));
+        assert!(health.explanation.ends_with("push resumes in 2 seconds."), "{health:?}");
+        queue.now_ms = 2000;
+        assert_eq!(queue.cause(), WaitCause::SlowEndpoint);
     }
 
     #[test]

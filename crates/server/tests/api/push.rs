@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use dwell_api::Operation;
 use dwell_proto::v1;
-use dwell_server::{PushError, PushTask, Pusher};
+use dwell_server::{PushError, PushTask, Pusher, UrlProblem};
 use futures::future::BoxFuture;
 use prost::Message;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -26,8 +26,8 @@ const SECRET: &str = "whsec_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 struct Fake(UnboundedSender<PushTask>);
 
 impl Pusher for Fake {
-    fn check(&self, url: &str) -> Result<(), PushError> {
-        if url.starts_with(URL) { Ok(()) } else { Err("not allowed".into()) }
+    fn check<'a>(&'a self, _: &'a str, url: &'a str) -> BoxFuture<'a, Result<(), UrlProblem>> {
+        Box::pin(async move { if url.starts_with(URL) { Ok(()) } else { Err(UrlProblem::Refused("no".into())) } })
     }
 
     fn run(&self, task: PushTask) -> BoxFuture<'_, Result<(), PushError>> {

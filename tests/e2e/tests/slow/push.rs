@@ -1,5 +1,8 @@
 //! Tests HTTP push against an endpoint whose every response the test chooses.
 
+mod destinations;
+mod responses;
+
 use std::time::Duration;
 
 use axum::body::to_bytes;
@@ -264,7 +267,7 @@ async fn groups_keep_their_order_through_retries_within_the_concurrency_limit() 
         assert!(client.queue_counts("hooks").await.unwrap().leased <= 2);
         seen.push(call.body[0]);
         if call.header("dwell-attempt") == "1" {
-            call.answer(StatusCode::TOO_MANY_REQUESTS);
+            call.answer(StatusCode::SERVICE_UNAVAILABLE);
         }
     }
     // The sort is stable, so it keeps the order within each group.

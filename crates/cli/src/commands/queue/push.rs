@@ -27,7 +27,7 @@ pub struct PushArguments {
     /// Format of the request body [server default: envelope]
     #[arg(long, value_name = "FORMAT", value_parser = one_of::<PushFormat>())]
     push_format: Option<PushFormat>,
-    /// Longest delay that a Retry-After header can request [server default: 1h]
+    /// Longest delay that a Retry-After header can request, for a message or the queue [server default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     push_retry_after_max: Option<Duration>,
     /// Sign with the secret (whsec_...) in this file instead of a generated one

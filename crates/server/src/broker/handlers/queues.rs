@@ -27,7 +27,7 @@ use crate::broker::redeclaration;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
-use crate::pusher::Pusher;
+use crate::pusher::{Pusher, UrlProblem};
 use crate::queue_health::{Assessment, QueueMonitor};
 
 /// Handles requests that manage queues.
@@ -58,7 +58,7 @@ impl QueuesHandler {
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
         let mut declare = validate::declare_queue(request)?;
-        self.check_push(call, &declare.queue, &declare.settings)?;
+        let push_warning = self.check_push(call, &declare.queue, &declare.settings).await?;
         let offered = offer_secret(&mut declare.settings);
         let lacking = redeclaration::forbidden(&declare, |need| call.caller.meets(need));
         let denial = |action: DeclareAction| {
@@ -91,6 +91,7 @@ impl QueuesHandler {
         }
         response.push_secret = self.adopted_secret(&declare.queue, offered).await?;
         response.warnings.extend(self.queue_warnings(declare.queue.clone()).await?);
+        response.warnings.extend(push_warning);
         Ok(response)
     }
 
@@ -101,12 +102,14 @@ impl QueuesHandler {
         request: v1::UpdateQueueRequest,
     ) -> Result<v1::UpdateQueueResponse, RequestError> {
         let mut command = validate::update_queue(request)?;
-        self.check_push(call, &command.queue, &command.settings)?;
+        let push_warning = self.check_push(call, &command.queue, &command.settings).await?;
         let offered = offer_secret(&mut command.settings);
         let queue = command.queue.clone();
         self.executor.execute(call.own(Command::UpdateQueue(command))).await?;
         let push_secret = self.adopted_secret(&queue, offered).await?;
-        Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await?, push_secret })
+        let mut warnings = self.queue_warnings(queue).await?;
+        warnings.extend(push_warning);
+        Ok(v1::UpdateQueueResponse { warnings, push_secret })
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
@@ -156,8 +159,14 @@ impl QueuesHandler {
         Ok(v1::GetQueueCountsResponse { counts: Some(counts_to_proto(queue.counts)) })
     }
 
-    fn check_push(&self, call: &CallContext, queue: &str, settings: &QueueSettings) -> Result<(), RequestError> {
-        let Some(push) = &settings.push else { return Ok(()) };
+    /// Refuses push settings that cannot work. Returns a warning if the URL can be neither allowed nor refused yet.
+    async fn check_push(
+        &self,
+        call: &CallContext,
+        queue: &str,
+        settings: &QueueSettings,
+    ) -> Result<Option<String>, RequestError> {
+        let Some(push) = &settings.push else { return Ok(None) };
         if call.caller.is_external() {
             let lacking = "a local account, which push settings require: push would outlast a single sign-on \
                 account's removal at the provider";
@@ -167,9 +176,13 @@ impl QueuesHandler {
             let problem = format!("cannot be set on a holding queue; set it on a queue that is bound to `{exchange}`");
             return Err(Invalid { field: "settings.push".into(), problem }.into());
         }
-        let checked = self.pusher.check(&push.url);
-        let refused = |error| Invalid { field: "settings.push.url".into(), problem: format!("is refused: {error}") };
-        Ok(checked.map_err(refused)?)
+        match self.pusher.check(self.namespace.name(), &push.url).await {
+            Ok(()) => Ok(None),
+            Err(UrlProblem::Unresolved(error)) => Ok(Some(format!("nothing is pushed yet: {error}"))),
+            Err(UrlProblem::Refused(error)) => {
+                Err(Invalid { field: "settings.push.url".into(), problem: format!("is refused: {error}") }.into())
+            }
+        }
     }
 
     /// Returns the API form of the [offered](offer_secret) secret if the queue now signs with it, or an empty string.
