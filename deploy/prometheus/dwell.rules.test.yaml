@@ -1557,10 +1557,16 @@ tests:
         values: 0+0x10
       - series: 'dwell_outbox_lag_seconds{job="dwell-outbox", cluster="holds", instance="2"}'
         values: 90+0x10
+      - series: 'dwell_node_outboxes_absent{job="dwell", cluster="removed", instance="1"}'
+        values: 1+0x10
+      - series: 'dwell_node_outboxes_absent{job="dwell", cluster="holds", instance="1"}'
+        values: 0+0x10
     promql_expr_test:
       - expr: ALERTS{alertname="DwellOutboxStalled", alertstate="firing"}
         eval_time: 10m
         exp_samples:
+          - labels: ALERTS{alertname="DwellOutboxStalled", alertstate="firing", cluster="removed", job="dwell", severity="critical"}
+            value: 1
           - labels: ALERTS{alertname="DwellOutboxStalled", alertstate="firing", cluster="lags", job="dwell-outbox", severity="critical"}
             value: 1
           - labels: ALERTS{alertname="DwellOutboxStalled", alertstate="firing", cluster="inactive", job="dwell-outbox", severity="critical"}

@@ -904,12 +904,14 @@ groups:
           description: At least {{ $value }} queues have a push URL, but send no requests.
           runbook_url: docs/operations/runbooks.md#dwellpushstopped
 
-      # A relay that is down or cannot reach PostgreSQL does not know the lag.
+      # A relay that is down or cannot reach PostgreSQL does not know the lag. Only Dwell notices one that is no
+      # longer scraped.
       - alert: DwellOutboxStalled
         expr: |
           max by (job, cluster) (dwell_outbox_lag_seconds and dwell_outbox_active == 1) > 60
           or max by (job, cluster) (dwell_outbox_active) == 0
           or max by (job, cluster) (up{job="dwell-outbox"}) == 0
+          or max by (job, cluster) (dwell_node_outboxes_absent) > 0
         for: 5m
         labels:
           severity: critical
