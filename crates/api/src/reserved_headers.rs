@@ -31,9 +31,21 @@ const REPLIES: [&str; 9] = [
     "x-dwell-error-code",
 ];
 
+/// The prefix of the headers that shape a push request.
+const PUSH_PREFIX: &str = "dwell-push-";
+
 /// Returns whether `name` starts with `x-dwell-`, or a variant with uppercase or underscores.
 pub fn is_extension(name: &str) -> bool {
-    normalized(name).take(EXTENSION_PREFIX.len()).eq(EXTENSION_PREFIX.bytes())
+    has_prefix(name, EXTENSION_PREFIX)
+}
+
+fn has_prefix(name: &str, prefix: &str) -> bool {
+    normalized(name).take(prefix.len()).eq(prefix.bytes())
+}
+
+fn is_push_header(name: &str) -> bool {
+    let Some(rest) = name.strip_prefix(PUSH_PREFIX) else { return false };
+    matches!(rest, "path" | "queue") || rest.strip_prefix("header-").is_some_and(|name| !name.is_empty())
 }
 
 /// Returns the bytes of `name` in lowercase, with hyphens for underscores.
@@ -41,9 +53,12 @@ pub(crate) fn normalized(name: &str) -> impl Iterator<Item = u8> {
     name.bytes().map(|byte| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() })
 }
 
-/// Returns whether a message header has Dwell's prefix but no meaning, as when it is misspelled.
+/// Returns whether a message header has one of Dwell's prefixes but no meaning, as when it is misspelled.
 pub fn is_unknown(name: &str) -> bool {
-    is_extension(name) && !known().any(|known| known == name)
+    if is_extension(name) {
+        return !known().any(|known| known == name);
+    }
+    has_prefix(name, PUSH_PREFIX) && !is_push_header(name)
 }
 
 /// Returns the message headers that have Dwell's prefix and a meaning.
@@ -52,6 +67,12 @@ pub fn known() -> impl Iterator<Item = &'static str> {
 }
 
 /// Returns the remedy for a header that [is unknown](is_unknown).
-pub fn unknown_remedy() -> String {
+pub fn unknown_remedy(name: &str) -> String {
+    if has_prefix(name, PUSH_PREFIX) {
+        return format!(
+            "the prefix {PUSH_PREFIX} is reserved for {PUSH_PREFIX}path, {PUSH_PREFIX}header-NAME and \
+             {PUSH_PREFIX}queue, in lowercase"
+        );
+    }
     format!("the prefix {EXTENSION_PREFIX} is reserved for {}", OPTIONS.join(", "))
 }

@@ -58,6 +58,8 @@ pub enum Reply {
     QueueUpdated {
         /// The settings that keep the value of an earlier update.
         kept: Vec<SettingDifference>,
+        /// The write-only settings that got another value. That may have undone a rotation.
+        replaced: Vec<&'static str>,
     },
     /// A declaration had no effect, because the queue has a higher version.
     QueueSuperseded {

@@ -7,7 +7,7 @@ use dwell_machine::*;
 use crate::replicas::Replicas;
 
 const UNCHANGED: Reply = Reply::QueueDeclared { created: false };
-const UPDATED: Reply = Reply::QueueUpdated { kept: Vec::new() };
+const UPDATED: Reply = Reply::QueueUpdated { kept: Vec::new(), replaced: Vec::new() };
 
 fn attempts(attempts_max: u32) -> QueueSettings {
     QueueSettings { attempts_max, ..Default::default() }
@@ -60,7 +60,7 @@ fn an_update_survives_until_a_declaration_changes_the_same_setting() {
     node.run_all(vec![declare(0, attempts(3)), update("paused", paused(0)), update("attempts_max", attempts(9))]);
     for (version, max) in [(1, 5), (2, 6)] {
         let kept = difference("paused", "true", "false");
-        assert_eq!(node.run(declare(version, attempts(max))), Reply::QueueUpdated { kept });
+        assert_eq!(node.run(declare(version, attempts(max))), Reply::QueueUpdated { kept, replaced: Vec::new() });
         assert_eq!(node.run(declare(version, attempts(max))), UNCHANGED);
         assert_eq!(node.queue("q").settings, paused(max));
     }

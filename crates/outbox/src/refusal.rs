@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dwell_client::{Client, Error, ErrorReason, ProducerSequence, SequencedRequest};
+use dwell_client::{Client, Error, ErrorReason, ProducerSequence, SequencedOutcome, SequencedRequest};
 use futures::future::join_all;
 
 use crate::requests::REQUEST_ROWS_MAX;
@@ -60,7 +60,9 @@ impl Culprits<'_> {
     pub async fn find(&self, error: &Error, rows: &[&Row]) -> Result<BTreeMap<i64, Error>, Error> {
         let named = |key: &str| error.failure().and_then(|failure| failure.metadata.get(key));
         Ok(match error.reason() {
-            Some(ErrorReason::InvalidField | ErrorReason::PermissionDenied) => self.invalid_or_forbidden(rows).await?,
+            Some(ErrorReason::InvalidField | ErrorReason::InvalidRequest | ErrorReason::PermissionDenied) => {
+                self.invalid_or_forbidden(rows).await?
+            }
             Some(ErrorReason::QueueNotFound) => {
                 let mut missing = self.missing_queues(rows).await;
                 missing.extend(named("queue").map(|queue| (queue, error.clone())));
@@ -118,7 +120,12 @@ pub(crate) async fn dry_run(
 ) -> Result<Option<Error>, Error> {
     // The producer never has this position, so the request has no effect even if a restore frees its number.
     let producer = ProducerSequence { previous_position: "dry run".into(), ..used.clone() };
-    let Err(error) = client.send_sequenced(producer, request).await else { return Ok(None) };
+    let error = match client.send_sequenced(producer, request).await {
+        // A message that cannot be pushed is refused by the state machine.
+        Ok(SequencedOutcome::Refused(error)) if error.reason() == Some(ErrorReason::InvalidRequest) => error,
+        Ok(_) => return Ok(None),
+        Err(error) => error,
+    };
     match Refusal::of(&error) {
         Some(Refusal::SomeRows | Refusal::Lacking) => Ok(Some(error)),
         Some(Refusal::NoRoom | Refusal::AlreadySkipped) => Ok(None),

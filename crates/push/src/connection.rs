@@ -24,6 +24,7 @@ use crate::destination::Destination;
 use crate::dialer::Dialer;
 use crate::error::{Error, Failure};
 use crate::proxy::Proxy;
+use crate::request::Confidential;
 use crate::response;
 
 /// The time allowed for a response's body. The status has already decided the outcome.
@@ -32,6 +33,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 const STALE_WITHIN: Duration = Duration::from_secs(1);
 /// The size of a connection's buffers, which also limits a response's headers.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
+/// The text that stands in for the response to a [`Confidential`] request.
+const WITHHELD: &str = "the response is not stored, because it could quote the request's query or headers";
 
 /// The destinations, the proxy and the certificate authorities that a node trusts.
 #[derive(Debug)]
@@ -87,14 +90,19 @@ impl Connection {
     }
 
     /// Reads and checks a response. Moves the connection into `kept` if it can take another request.
-    async fn finish(mut self, response: Response<Incoming>, kept: &mut Option<Connection>) -> Result<(), Failure> {
+    async fn finish(
+        mut self,
+        response: Response<Incoming>,
+        is_confidential: bool,
+        kept: &mut Option<Connection>,
+    ) -> Result<(), Failure> {
         let ((head, body), mut excerpt) = (response.into_parts(), Vec::new());
         // The connection never becomes ready if the endpoint has answered without reading the whole request.
         let is_reusable = async { response::drain(body, &mut excerpt).await && self.sender.ready().await.is_ok() };
         if timeout(BODY_TIMEOUT, is_reusable).await == Ok(true) {
             *kept = Some(self);
         }
-        response::check(&head, &excerpt)
+        response::check(&head, if is_confidential { WITHHELD.as_bytes() } else { &excerpt })
     }
 }
 
@@ -150,12 +158,13 @@ impl HttpClient {
             if !self.dialer.allowance.allows_path(request.uri().path()) {
                 return Err(Failure::InvalidMessage("its path may leave the prefix that `push_allow` permits".into()));
             }
+            let is_confidential = request.extensions().get::<Confidential>().is_some();
             let is_earlier_unanswered = std::mem::replace(may_be_running, true);
             let result = timeout(remaining, connection.sender.send_request(request)).await;
             match result.map_err(|_| Failure::Timeout(self.timeout))? {
                 Ok(response) => {
                     *may_be_running = is_earlier_unanswered;
-                    return connection.finish(response, kept).await;
+                    return connection.finish(response, is_confidential, kept).await;
                 }
                 // A server may close an idle connection just as a request is sent. That must not use up an attempt.
                 Err(error) if is_reused && !error.is_parse() && sent_at.elapsed() < STALE_WITHIN => {}

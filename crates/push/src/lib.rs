@@ -29,3 +29,4 @@ pub use budget::INLINE_BYTES_MAX;
 pub use config::{Config, Endpoint, Format};
 pub use error::Error;
 pub use pusher::Pusher;
+pub use throttle::Hold;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use dwell_client::Client;
 use prometheus::Registry;
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, timeout};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::budget::Budget;
@@ -17,6 +17,7 @@ use crate::destination::Destination;
 use crate::error::{Error, Failure};
 use crate::metrics::Metrics;
 use crate::signature::Signer;
+use crate::throttle::Hold;
 use crate::worker::Worker;
 
 /// The time for which a check waits for DNS. Each connection checks its address anyway.
@@ -74,10 +75,10 @@ impl Pusher {
     }
 
     /// Pushes the messages of `queue` until `stop` is cancelled. It then starts no more requests, and completes those
-    /// in flight, unless the queue gets another URL. Dropping the future aborts them.
+    /// in flight, unless `replaced` signals that the queue has another URL. Dropping the future aborts them.
     ///
-    /// No request starts before the time in `held_until`, which a 429 response advances. Give all runs for the same
-    /// queue and URL the same channel.
+    /// No request starts during `hold`, which a 429 response extends. Give all runs for the same queue and URL the
+    /// same one.
     ///
     /// # Errors
     ///
@@ -88,8 +89,9 @@ impl Pusher {
         client: Client,
         queue: String,
         endpoint: Endpoint,
-        held_until: watch::Sender<Instant>,
+        hold: Hold,
         stop: CancellationToken,
+        replaced: CancellationToken,
     ) -> Result<(), Error> {
         let worker = Arc::new(Worker {
             http: HttpClient::new(
@@ -101,8 +103,8 @@ impl Pusher {
             signer: Signer::new(&endpoint.keys),
             budget: self.budget.for_queue(client.namespace(), &queue),
             metrics: self.metrics.clone(),
-            replaced: CancellationToken::new(),
-            held_until,
+            replaced,
+            hold,
             client,
             endpoint,
         });

@@ -28,6 +28,11 @@ pub struct Attempt {
     pub group: String,
 }
 
+/// The extension of a request that may carry a credential. Error pages often quote the request, in any encoding, so the
+/// body of its response must not be stored in the message's history or passed on with a dead letter.
+#[derive(Clone)]
+pub struct Confidential;
+
 /// The fields of the JSON envelope, except the body. They are the same in every attempt.
 #[derive(Serialize)]
 struct Metadata<'a> {
@@ -48,6 +53,7 @@ impl Attempt {
     pub fn request(&self, to: &Destination, endpoint: &Endpoint, signer: &Signer) -> Result<Request<Bytes>, Failure> {
         let chosen = self.chosen(endpoint).map_err(|problem| Failure::InvalidMessage(problem.to_string()))?;
         let target = to.target(&chosen)?;
+        let is_confidential = endpoint.url.contains('?') || !endpoint.headers.is_empty() || !chosen.headers.is_empty();
         let mut headers = trace_context(&self.message);
         let of_queue = endpoint.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         for (name, value) in chosen.headers.into_iter().chain(of_queue) {
@@ -76,6 +82,9 @@ impl Attempt {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = target;
         *request.headers_mut() = headers;
+        if is_confidential {
+            request.extensions_mut().insert(Confidential);
+        }
         Ok(request)
     }
 
@@ -136,24 +145,6 @@ fn trace_context(message: &Message) -> HeaderMap {
 fn header_value(name: &str, value: &str) -> Result<HeaderValue, Failure> {
     HeaderValue::from_str(value)
         .map_err(|_| Failure::InvalidMessage(format!("`{name}` must not contain control characters")))
-}
-
-/// Masks the values of a request's headers and query in the text of its response. Error pages often quote the request,
-/// and this text is stored in the message's history and passed on with a dead letter.
-pub fn redact(endpoint: &Endpoint, message: &Message, text: &mut String) {
-    /// Masking shorter values would garble the text.
-    const SECRET_BYTES_MIN: usize = 5;
-    let of_message = message.headers.iter().filter(|(name, _)| name.starts_with(PUSH_HEADER_PREFIX));
-    let query = endpoint.url.split_once('?').map(|(_, query)| query);
-    let values = endpoint.headers.iter().chain(of_message).map(|(_, value)| value.as_str()).chain(query);
-    for secret in values.flat_map(|value| value.split([' ', '&', '=', ';'])).filter(|it| it.len() >= SECRET_BYTES_MIN) {
-        *text = text.replace(secret, &"*".repeat(secret.len()));
-        // The text may have been cut in the middle of the value.
-        let is_cut_at = |bytes: &usize| secret.get(..*bytes).is_some_and(|start| text.ends_with(start));
-        if let Some(bytes) = (SECRET_BYTES_MIN..=secret.len().min(text.len())).rev().find(is_cut_at) {
-            text.truncate(text.len() - bytes);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -221,10 +212,19 @@ mod tests {
     }
 
     #[test]
-    fn a_response_that_quotes_a_credential_is_redacted() {
-        let mut text = "no /?key=in-the-query for t0ken and of-the-queue; got of-the".to_owned();
-        let headers = [("dwell-push-header-tenant".into(), "t0ken".into())].into();
-        redact(&endpoint(Format::Raw), &Message { headers, ..Message::default() }, &mut text);
-        assert_eq!(text, "no /?key=************ for ***** and ************; got ");
+    fn a_request_with_a_query_or_a_header_is_confidential() {
+        let is_confidential = |endpoint: &Endpoint, header: &str| {
+            let message = Message { headers: [(header.into(), "a".into())].into(), ..Message::default() };
+            let destination = Destination::parse(&endpoint.url).unwrap();
+            let request = Attempt { message, ..Attempt::default() }.request(&destination, endpoint, &Signer::new(&[]));
+            request.unwrap().extensions().get::<Confidential>().is_some()
+        };
+        let with_query = Endpoint { headers: BTreeMap::new(), ..endpoint(Format::Raw) };
+        let with_header = Endpoint { url: "http://a/".into(), ..endpoint(Format::Raw) };
+        let plain = Endpoint { url: "http://a/".into(), ..with_query.clone() };
+        assert!(is_confidential(&with_query, "note"));
+        assert!(is_confidential(&with_header, "note"));
+        assert!(is_confidential(&plain, "dwell-push-header-tenant"));
+        assert!(!is_confidential(&plain, PUSH_PATH_HEADER));
     }
 }

@@ -3,11 +3,12 @@
 //! The pause only withdraws the consumer's credit. Messages stay in the queue, where they keep their order and their
 //! attempts, and can be recalled.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep;
 
 use crate::error::Failure;
 
@@ -15,7 +16,26 @@ use crate::error::Failure;
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The longest time after a pause for which a single request tests the endpoint. A refusal is rarely slower.
-const PROBE_MAX: Duration = Duration::from_secs(5);
+const PROBE_MS_MAX: u64 = 5000;
+/// The longest sleep between two readings of cluster time, which jumps when it is set or advanced.
+const CLOCK_CHECK_MS: u64 = 250;
+
+/// The pause of one queue and URL, in cluster time. A worker shares it with its predecessors, whose requests may still
+/// be answered.
+#[derive(Clone)]
+pub struct Hold {
+    /// The time before which no request may start.
+    pub until_ms: watch::Sender<u64>,
+    /// The clock of the queue's namespace, in milliseconds since the Unix epoch.
+    pub now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
+}
+
+impl Hold {
+    pub(crate) fn is_active(&self) -> bool {
+        let until_ms = *self.until_ms.borrow();
+        (self.now_ms)() < until_ms
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -27,26 +47,25 @@ enum Phase {
 
 /// The limit that an endpoint's responses put on one worker.
 pub struct Throttle {
-    /// The end of the pause. A worker shares it with its predecessors, whose requests may still be answered.
-    held_until: watch::Sender<Instant>,
-    changes: watch::Receiver<Instant>,
+    hold: Hold,
+    changes: watch::Receiver<u64>,
     hold_max: Duration,
     backoff: Duration,
     phase: Phase,
 }
 
 impl Throttle {
-    pub fn new(held_until: watch::Sender<Instant>, hold_max: Duration) -> Throttle {
-        Throttle { changes: held_until.subscribe(), held_until, hold_max, backoff: BACKOFF_MIN, phase: Phase::Open }
+    pub fn new(hold: Hold, hold_max: Duration) -> Throttle {
+        Throttle { changes: hold.until_ms.subscribe(), hold, hold_max, backoff: BACKOFF_MIN, phase: Phase::Open }
     }
 
     /// Returns the part of `credit` that may be used now.
     pub fn limit(&mut self, credit: u32) -> u32 {
-        let until = *self.changes.borrow_and_update();
-        let now = Instant::now();
+        let until_ms = *self.changes.borrow_and_update();
+        let now_ms = (self.hold.now_ms)();
         self.phase = match self.phase {
-            _ if now < until => Phase::Held,
-            Phase::Held | Phase::Probing if now < until + PROBE_MAX => Phase::Probing,
+            _ if now_ms < until_ms => Phase::Held,
+            Phase::Held | Phase::Probing if now_ms < until_ms + PROBE_MS_MAX => Phase::Probing,
             _ => Phase::Open,
         };
         match self.phase {
@@ -79,19 +98,21 @@ impl Throttle {
 
     /// Waits until the [limit](Throttle::limit) may have changed. This method is cancel safe.
     pub async fn changed(&mut self) {
-        let until = *self.held_until.borrow();
-        let phase_ends_at = if self.phase == Phase::Held { until } else { until + PROBE_MAX };
+        let until_ms = *self.hold.until_ms.borrow();
+        let phase_ends_ms = if self.phase == Phase::Held { until_ms } else { until_ms + PROBE_MS_MAX };
+        let remaining_ms = phase_ends_ms.saturating_sub((self.hold.now_ms)());
         tokio::select! {
             _ = self.changes.changed() => {}
-            () = sleep_until(phase_ends_at), if self.phase != Phase::Open => {}
+            () = sleep(Duration::from_millis(remaining_ms.min(CLOCK_CHECK_MS))), if self.phase != Phase::Open => {}
         }
     }
 
     fn hold(&mut self, duration: Duration) {
-        let wanted = Instant::now() + duration.min(self.hold_max);
-        self.held_until.send_if_modified(|until| {
-            let is_later = wanted > *until;
-            *until = wanted.max(*until);
+        let duration_ms = u64::try_from(duration.min(self.hold_max).as_millis()).unwrap_or(u64::MAX);
+        let wanted_ms = (self.hold.now_ms)().saturating_add(duration_ms);
+        self.hold.until_ms.send_if_modified(|until_ms| {
+            let is_later = wanted_ms > *until_ms;
+            *until_ms = wanted_ms.max(*until_ms);
             is_later
         });
         self.phase = Phase::Held;
@@ -100,10 +121,19 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use tokio::time::Instant;
+
     use super::*;
 
     fn throttle() -> Throttle {
-        Throttle::new(watch::Sender::new(Instant::now()), Duration::from_secs(100))
+        let started = Instant::now();
+        throttle_at(move || u64::try_from(started.elapsed().as_millis()).unwrap())
+    }
+
+    fn throttle_at(now_ms: impl Fn() -> u64 + Send + Sync + 'static) -> Throttle {
+        Throttle::new(Hold { until_ms: watch::Sender::new(0), now_ms: Arc::new(now_ms) }, Duration::from_secs(100))
     }
 
     fn answer(throttle: &mut Throttle, status: u16, retry_after_s: u64) {
@@ -133,7 +163,7 @@ mod tests {
         assert_eq!(seconds_at(&mut throttle, 0).await, 30);
         answer(&mut throttle, 429, u64::MAX);
         assert_eq!(seconds_at(&mut throttle, 0).await, 100);
-        assert_eq!(seconds_at(&mut throttle, 1).await, PROBE_MAX.as_secs());
+        assert_eq!(seconds_at(&mut throttle, 1).await, PROBE_MS_MAX / 1000);
         assert_eq!(throttle.limit(16), 16);
     }
 
@@ -152,9 +182,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_pause_follows_cluster_time() {
+        let now_ms = Arc::new(AtomicU64::new(0));
+        let clock = now_ms.clone();
+        let mut throttle = throttle_at(move || clock.load(Ordering::Relaxed));
+        answer(&mut throttle, 429, 60);
+        let advance = async {
+            sleep(Duration::from_secs(200)).await;
+            now_ms.store(60_000, Ordering::Relaxed);
+        };
+        assert_eq!(tokio::join!(seconds_at(&mut throttle, 0), advance).0, 200);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_response_to_a_stopping_worker_holds_its_successor() {
         let mut stopping = throttle();
-        let mut successor = Throttle::new(stopping.held_until.clone(), stopping.hold_max);
+        let mut successor = Throttle::new(stopping.hold.clone(), stopping.hold_max);
         answer(&mut stopping, 429, 7);
         successor.changed().await;
         assert_eq!(seconds_at(&mut successor, 0).await, 7);

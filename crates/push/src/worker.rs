@@ -4,18 +4,15 @@
 //! or returns to the queue, and the consumer's credit keeps the latter rare.
 
 use std::mem::take;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dwell_client::{Client, ConsumeOptions, Delivery, Error, FailureReport};
-use dwell_machine::hide_query;
 use dwell_pools::Payload;
 use http::{Request, StatusCode};
-use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::body::Body;
@@ -24,9 +21,9 @@ use crate::config::Endpoint;
 use crate::connection::HttpClient;
 use crate::error::Failure;
 use crate::metrics::Metrics;
-use crate::request::{Attempt, redact};
+use crate::request::Attempt;
 use crate::signature::Signer;
-use crate::throttle::Throttle;
+use crate::throttle::{Hold, Throttle};
 
 /// The worker name in consumer lists and histories.
 const NAME: &str = "push";
@@ -36,8 +33,6 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 const RELOAD_DELAY: Duration = Duration::from_secs(1);
 /// The time allowed for reading a message, during which it holds memory that other namespaces may need.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which a stopping worker checks for a new URL. Requests that finish sooner are never aborted.
-const URL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of one attempt.
 struct Outcome {
@@ -56,20 +51,18 @@ pub struct Worker {
     pub metrics: Metrics,
     /// The signal to abort all requests, whose leases would use up the concurrency of the queue's new URL.
     pub replaced: CancellationToken,
-    /// The time before which no request may start.
-    pub held_until: watch::Sender<Instant>,
+    pub hold: Hold,
 }
 
 impl Worker {
     /// Pushes messages until `stop` is cancelled, and then waits for the requests in flight.
     pub async fn run(self: &Arc<Self>, queue: String, stop: &CancellationToken) -> Result<(), Error> {
         let mut slots = Slots::new(self.budget.clone(), self.endpoint.concurrency);
-        let mut throttle = Throttle::new(self.held_until.clone(), self.endpoint.retry_after_max);
+        let mut throttle = Throttle::new(self.hold.clone(), self.endpoint.retry_after_max);
         let mut credit = throttle.limit(slots.credit());
         let mut options = ConsumeOptions::default().worker(NAME).credit(credit).session_timeout(SESSION_TIMEOUT);
         options.credit_max = self.endpoint.concurrency;
         options.memory = Some(self.budget.delivery_memory());
-        let mut url_change = pin!(self.wait_for_new_url(queue.clone()));
         // These outlive the consumer, because dropping a delivery before it would count as an attempt.
         let (mut requests, mut settlements) = (JoinSet::<(Delivery, Slot, Outcome)>::new(), JoinSet::new());
         // `stop` must not interrupt this: a consumer that is not closed keeps its messages until its session times out.
@@ -88,14 +81,13 @@ impl Worker {
                     is_stopping = true;
                     consumer.cancel().await?;
                 }
-                () = &mut url_change, if is_stopping && !self.replaced.is_cancelled() => self.replaced.cancel(),
                 Some(delivery) = consumer.next() => {
                     let mut delivery = match delivery {
                         // The requests in flight can be settled without the consumer.
                         Err(_) if is_stopping => continue,
                         delivery => delivery?,
                     };
-                    if !stop.is_cancelled() && !self.is_held() && let Some(slot) = slots.take() {
+                    if !stop.is_cancelled() && !self.hold.is_active() && let Some(slot) = slots.take() {
                         requests.spawn(self.clone().push(delivery, slot));
                     } else {
                         // Only a slot accounts for the memory of a message.
@@ -122,25 +114,6 @@ impl Worker {
         consumer.close().await
     }
 
-    fn is_held(&self) -> bool {
-        Instant::now() < *self.held_until.borrow()
-    }
-
-    /// Waits until the queue has another URL. That can happen long after this worker was stopped, under another leader.
-    async fn wait_for_new_url(&self, queue: String) {
-        loop {
-            sleep(URL_CHECK_INTERVAL).await;
-            let described = Box::pin(self.client.describe_queue(queue.clone())).await;
-            if described
-                .ok()
-                .and_then(|it| it.settings?.push)
-                .is_some_and(|push| push.url != hide_query(&self.endpoint.url))
-            {
-                return;
-            }
-        }
-    }
-
     /// Makes one attempt.
     async fn push(self: Arc<Self>, mut delivery: Delivery, mut slot: Slot) -> (Delivery, Slot, Outcome) {
         let attempt = Attempt {
@@ -155,18 +128,15 @@ impl Worker {
         // Connecting and loading take time, in which another request may have been answered with 429.
         let prepare = || async {
             let request = self.prepare(&attempt, omitted_bytes).await?;
-            if self.is_held() { Err(Failure::Held) } else { Ok(request) }
+            if self.hold.is_active() { Err(Failure::Held) } else { Ok(request) }
         };
         let mut may_be_running = false;
-        let mut result = tokio::select! {
+        let result = tokio::select! {
             biased;
             () = delivery.cancelled() => Err(Failure::Revoked),
             result = self.http.send(&mut slot.connection, &mut may_be_running, prepare) => result,
             () = self.replaced.cancelled() => Err(Failure::Replaced),
         };
-        if let Err(Failure::Status { excerpt, .. }) = &mut result {
-            redact(&self.endpoint, &attempt.message, excerpt);
-        }
         self.metrics.record(&result, started.elapsed());
         (delivery, slot, Outcome { result, may_be_running })
     }

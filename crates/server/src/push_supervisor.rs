@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::types::GroupId;
-use dwell_machine::{HIDDEN_QUERY, Machine, PushQueue, Suspension, WorkKind};
+use dwell_machine::{Machine, PushQueue, Suspension, WorkKind};
 use dwell_proto::v1;
 use futures::FutureExt as _;
 use tokio::sync::watch;
@@ -33,6 +33,8 @@ use crate::router::node_broker::NodeBroker;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The longest pause between two checks of a URL that is not allowed. A check can cause a DNS lookup.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(16);
+/// The interval at which a stopping pusher's URL is compared. Requests that finish sooner are never aborted.
+const URL_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts a supervisor for `default`, and for each replica that this node opens.
 pub async fn supervise(system: Resources, replicas: Replicas, router: Arc<Router>) {
@@ -123,20 +125,31 @@ impl Supervisor {
         let problem = queue_monitor.track_push(group.group_id, queue.id);
         let stop = dispatcher.push_changes().token(queue.id);
         let hold = Hold::new(group, queue, previous);
+        let clock = group.clock.clone();
         let task = PushTask {
             broker: Arc::new(NodeBroker::acting_as(self.router.clone(), user(queue))),
             namespace: namespace.name().to_owned(),
             queue: queue.name.clone(),
             settings: settings_with_credentials(queue),
             secrets: queue.secrets.iter().map(|secret| secret.key.clone()).collect(),
-            held_until: hold.until.clone(),
+            held_until_ms: hold.until_ms.clone(),
+            now_ms: Arc::new(move || clock.now_ms()),
             stop: stop.clone(),
+            replaced: CancellationToken::new(),
         };
         if let Some(suspension) = suspension {
             *problem.lock() = Some(suspension.explain(WorkKind::Push, &queue.owner.name));
         } else {
             let guard = stopping.pusher_guard();
-            group.spawn(keep_pushing(pusher.clone(), task, problem.clone()).map(move |()| drop(guard)));
+            let watching = signal_new_url(group.clone(), queue.id, task.clone());
+            let pushing = keep_pushing(pusher.clone(), task, problem.clone());
+            group.spawn(async move {
+                let _guard = guard;
+                tokio::select! {
+                    () = pushing => {}
+                    () = watching => {}
+                }
+            });
         }
         Supervised { stop: stop.clone(), suspension, hold, _problem: problem, _guard: stop.drop_guard() }
     }
@@ -175,6 +188,19 @@ async fn keep_pushing(pusher: Arc<dyn Pusher>, task: PushTask, problem: PushProb
     }
 }
 
+/// Tells a stopped pusher when its queue has another URL, which can happen much later, under another leader. Never
+/// returns.
+async fn signal_new_url(group: Group, queue_id: u64, task: PushTask) {
+    task.stop.cancelled().await;
+    loop {
+        tokio::time::sleep(URL_CHECK_INTERVAL).await;
+        let current = group.read(Consistency::Stale, move |machine| machine.push_url(queue_id)).await;
+        if current.ok().flatten().is_some_and(|url| url != task.settings.url) {
+            task.replaced.cancel();
+        }
+    }
+}
+
 /// Waits until the queue's URL passes the allow list, so that a URL which does not uses up no attempts.
 async fn wait_until_allowed(pusher: &dyn Pusher, task: &PushTask, problem: &PushProblem) {
     let mut interval = RETRY_AFTER;
@@ -196,8 +222,6 @@ fn warn(task: &PushTask, reason: &str) {
 fn settings_with_credentials(queue: &PushQueue) -> v1::PushSettings {
     let mut settings = push_settings(&queue.settings);
     settings.headers.clone_from(&queue.credentials.headers);
-    if let Some(start) = queue.settings.url.strip_suffix(HIDDEN_QUERY) {
-        settings.url = format!("{start}?{}", queue.credentials.query);
-    }
+    settings.url = queue.url();
     settings
 }

@@ -6,7 +6,6 @@ use dwell_api::Broker;
 use dwell_proto::v1;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// An error of a [`Pusher`]. Users who can view the queue see its text, so it must not contain secrets.
@@ -47,9 +46,13 @@ pub struct PushTask {
     pub secrets: Vec<Vec<u8>>,
     /// The time before which no request may start. The pusher advances it when the endpoint asks for a pause, and the
     /// node keeps it through updates and failovers.
-    pub held_until: watch::Sender<Instant>,
+    pub held_until_ms: watch::Sender<u64>,
+    /// The namespace's cluster time, to which `held_until_ms` refers.
+    pub now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// The signal to start no more requests, to settle those in progress, and to return.
     pub stop: CancellationToken,
+    /// The signal to abort the requests in progress, because the queue has another URL. It comes after `stop`.
+    pub replaced: CancellationToken,
 }
 
 /// The pusher of a node whose `push_allow` is empty. It refuses every URL.

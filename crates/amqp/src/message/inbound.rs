@@ -175,7 +175,7 @@ fn native_headers(headers: &Table, delay: Option<Delay>) -> Result<NativeHeaders
         }
         // The server would refuse it too, but together with the messages of other channels.
         if reserved_headers::is_unknown(&name) {
-            return Err(invalid_header(&name, &format!("unknown; {}", reserved_headers::unknown_remedy())));
+            return Err(invalid_header(&name, &format!("unknown; {}", reserved_headers::unknown_remedy(&name))));
         }
         // The delay is part of the due time by now, so clients of other protocols also receive it negated.
         let applied_ms = DELAYS.contains(&name.as_str()).then(|| relative_ms(&name, &entry.value).ok()?).flatten();

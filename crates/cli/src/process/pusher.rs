@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_client::{Client, ClientOptions, PushFormat, PushSettings};
-use dwell_push::{Endpoint, Format, INLINE_BYTES_MAX};
+use dwell_push::{Endpoint, Format, Hold, INLINE_BYTES_MAX};
 use dwell_server::{Config, MemoryBudget, PushError, PushTask, Pusher, UrlProblem};
 use futures::future::BoxFuture;
 use prometheus::Registry;
@@ -37,11 +37,12 @@ impl Pusher for HttpPusher {
     }
 
     fn run(&self, task: PushTask) -> BoxFuture<'_, Result<(), PushError>> {
-        let PushTask { broker, namespace, queue, settings, secrets, held_until, stop } = task;
+        let PushTask { broker, namespace, queue, settings, secrets, held_until_ms, now_ms, stop, replaced } = task;
         Box::pin(async move {
             let options = ClientOptions::default().namespace(namespace).message_bytes_max(INLINE_BYTES_MAX);
             let client = Client::with_broker(broker, options)?;
-            Ok(self.0.run(client, queue, endpoint(settings, secrets), held_until, stop).await?)
+            let hold = Hold { until_ms: held_until_ms, now_ms };
+            Ok(self.0.run(client, queue, endpoint(settings, secrets), hold, stop, replaced).await?)
         })
     }
 }

@@ -34,7 +34,7 @@ pub(crate) mod enqueue;
 
 pub(crate) mod conflict;
 pub(crate) mod version;
-mod fan_out;
+pub(crate) mod fan_out;
 mod dead_letter;
 pub(crate) mod delayed_routing;
 pub(crate) mod follow_up;

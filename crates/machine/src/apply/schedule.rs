@@ -3,7 +3,7 @@
 pub(crate) mod firing;
 
 use super::error::ApplyResult;
-use super::publish::route;
+use super::publish::pushable;
 use super::step::Step;
 use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, Owner, ScheduleControl, Suspension};
 use crate::effect::Effect;
@@ -47,7 +47,7 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
         step.quotas.check(&account, Resource::Schedules, 1)?;
     }
     parse_timetable(&command.definition, step.tzdb.database())?;
-    route::check_pushable(step, &command.definition.message)?;
+    pushable::check(step, std::slice::from_ref(&command.definition.message))?;
     step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, command.definition.memory_bytes())?;
     let id = existing.unwrap_or_else(|| step.meta.next(Counter::Schedule));
     let paused = command.paused;

@@ -27,6 +27,9 @@ pub struct HoldPush {
     /// The length of the pause. It is limited to [`PushSettings::retry_after_max_ms`].
     #[prost(uint64, tag = "3")]
     pub delay_ms: u64,
+    /// The query that `url` hides, if it has one.
+    #[prost(message, optional, tag = "4")]
+    pub credentials: Option<EndpointCredentials>,
 }
 
 /// The push settings of a queue, with defaults filled in by the server.

@@ -6,13 +6,31 @@ use std::collections::BTreeMap;
 pub const PUSH_PATH_HEADER: &str = "dwell-push-path";
 /// The prefix of the message headers that become HTTP headers.
 pub const PUSH_HEADER_PREFIX: &str = "dwell-push-header-";
-/// The message header that confines the other two to one queue. A message gets it when it leaves a push queue.
+/// The message header that confines the other two to one queue. A message gets it when it leaves its queue.
 pub const PUSH_QUEUE_HEADER: &str = "dwell-push-queue";
 
 /// The longest path and query that a message may append. Common servers refuse a request line of 8 KiB.
 const PATH_BYTES_MAX: usize = 4096;
 /// The number of times that a path may be percent-encoded. Each proxy on its way may decode it once.
 const ENCODINGS_MAX: usize = 3;
+/// The headers that Dwell sets itself, or that control the connection. Each entry also covers the names that continue
+/// it after a hyphen.
+const RESERVED_HEADERS: &[&str] = &[
+    "connection",
+    "content",
+    "dwell",
+    "expect",
+    "host",
+    "http2-settings",
+    "keep-alive",
+    "proxy",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "user-agent",
+    "webhook",
+];
 
 /// The reason why a message can never be pushed. It quotes no value, because a value may be a credential.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,8 +44,13 @@ pub enum Unpushable {
     PathEscapes,
     #[error("`{PUSH_PATH_HEADER}` must not have a query, because the queue's URL has one")]
     SecondQuery,
-    #[error("the queue does not let messages set the HTTP header {0:?}; list it in `push.message_headers`")]
+    #[error(
+        "the queue does not let messages set the HTTP header {0:?}; list it in `push.message_headers`, unless the \
+         queue sets it itself"
+    )]
     HeaderNotListed(String),
+    #[error("no message may set the HTTP header {0:?}, which Dwell sets or which controls the connection; remove it")]
+    HeaderReserved(String),
     #[error("the value of the HTTP header {0:?} must not contain control characters")]
     HeaderValue(String),
 }
@@ -76,6 +99,9 @@ impl<'a> PushRequest<'a> {
         }
         for (key, value) in headers {
             let Some(name) = key.strip_prefix(PUSH_HEADER_PREFIX) else { continue };
+            if is_reserved_http_header(name) {
+                return Err(Unpushable::HeaderReserved(name.to_owned()));
+            }
             if !is_http_header_value(value) {
                 return Err(Unpushable::HeaderValue(name.to_owned()));
             }
@@ -109,9 +135,24 @@ pub fn push_headers_apply(headers: &BTreeMap<String, String>, queue: &str) -> bo
     headers.get(PUSH_QUEUE_HEADER).is_none_or(|only| only == queue)
 }
 
+/// Lifts a confinement to `queue`, where the message has only waited for its destination. An export adds such a mark.
+pub fn release_push_headers(headers: &mut BTreeMap<String, String>, queue: &str) {
+    if headers.get(PUSH_QUEUE_HEADER).is_some_and(|only| only == queue) {
+        headers.remove(PUSH_QUEUE_HEADER);
+    }
+}
+
 /// Returns whether a message has a path or an HTTP header for its push request.
 pub(crate) fn has_push_headers(headers: &BTreeMap<String, String>) -> bool {
     headers.keys().any(|key| key == PUSH_PATH_HEADER || key.starts_with(PUSH_HEADER_PREFIX))
+}
+
+/// Returns whether neither a queue nor a message may set the HTTP header `name`.
+pub fn is_reserved_http_header(name: &str) -> bool {
+    // CGI and its successors cannot tell an underscore from a hyphen.
+    let folded = name.to_ascii_lowercase().replace('_', "-");
+    let mut remainders = RESERVED_HEADERS.iter().filter_map(|reserved| folded.strip_prefix(*reserved));
+    remainders.any(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
 /// Returns whether `value` can be sent as the value of an HTTP header.
@@ -194,6 +235,7 @@ mod tests {
         assert_eq!(check(rules, "dwell-push-header-Tenant", "a"), Ok(()));
         assert_eq!(check(rules, "dwell-push-header-tenant", "a\nb"), Err(Unpushable::HeaderValue("tenant".into())));
         assert_eq!(check(rules, "dwell-push-header-Cookie", "a"), Err(Unpushable::HeaderNotListed("Cookie".into())));
+        assert_eq!(check(rules, "dwell-push-header-Host", "a"), Err(Unpushable::HeaderReserved("Host".into())));
     }
 
     #[test]

@@ -233,6 +233,8 @@ impl Scan<'_> {
         if self.queue.dedupe.find(store, &machine.state.clock, &record.dedupe_id)? != Some(at.sequence) {
             view.record.dedupe_id.clear();
         }
+        // The file can be imported into any queue.
+        self.queue.confine_push_headers(&mut view.record.content);
         let awaits_routing = ticket.routes_due && !is_held;
         if awaits_routing {
             // The due time already includes the delay.

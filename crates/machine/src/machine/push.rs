@@ -1,7 +1,7 @@
 //! Lists the queues that the leader must push.
 
 use super::core::Machine;
-use crate::command::{EndpointCredentials, Owner, PushSecret, PushSettings, Suspension};
+use crate::command::{EndpointCredentials, HIDDEN_QUERY, Owner, PushSecret, PushSettings, Suspension};
 
 /// A queue with push settings. No other view contains secrets, and this one must never reach a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,7 +24,22 @@ pub struct PushQueue {
     pub credentials: EndpointCredentials,
 }
 
+impl PushQueue {
+    /// Returns the URL with its query.
+    pub fn url(&self) -> String {
+        match self.settings.url.strip_suffix(HIDDEN_QUERY) {
+            Some(start) => format!("{start}?{}", self.credentials.query),
+            None => self.settings.url.clone(),
+        }
+    }
+}
+
 impl Machine {
+    /// Returns the [URL](PushQueue::url) of the queue `id`, if it exists and has one.
+    pub fn push_url(&self, id: u64) -> Option<String> {
+        self.state.queues.pushed().contains(&id).then(|| self.push_queue(id)).flatten().map(|queue| queue.url())
+    }
+
     /// Returns the queues that have push settings.
     pub fn push_queues(&self) -> Vec<PushQueue> {
         self.state.queues.pushed().iter().filter_map(|id| self.push_queue(*id)).collect()

@@ -154,7 +154,6 @@ impl FiringRecord {
             FiringProblem::ExchangeInternal => format!("exchange `{name}` is internal"),
             FiringProblem::QueueFull => format!("queue `{name}` is full"),
             FiringProblem::RecallDenied => format!("the schedule may not replace messages in queue `{name}`"),
-            FiringProblem::Unpushable => format!("queue `{name}` could never push the message; check its push headers"),
             FiringProblem::RoutingLimit => "the message exceeds a routing limit; use fewer bindings".to_owned(),
             FiringProblem::OwnerRemoved => format!("user `{name}` does not exist"),
             FiringProblem::Overlapped => "the previous run is unfinished".to_owned(),
@@ -178,7 +177,6 @@ pub enum FiringProblem {
     /// Only the history of a schedule from 0.3.0 has this problem.
     OwnerRemoved = 8,
     Overlapped = 9,
-    Unpushable = 10,
 }
 
 /// The outcome of a schedule's firing.

@@ -301,9 +301,14 @@ impl Queue {
     /// Marks the push headers of a message that leaves this queue, so that they reach no other queue's URL. They are
     /// kept, because a retry may bring the message back.
     pub fn confine_push_headers(&self, content: &mut Content) {
-        if self.push.is_some() && has_push_headers(&content.headers) {
+        if has_push_headers(&content.headers) {
             content.headers.entry(PUSH_QUEUE_HEADER.to_owned()).or_insert_with(|| self.name.clone());
         }
+    }
+
+    /// Returns whether a message only waits here for its dead-letter target, for which its push headers are then meant.
+    pub fn delays_for_target(&self, ticket: &Ticket) -> bool {
+        self.push.is_none() && self.kind() == QueueKind::Ordinary && self.awaits_expiry(ticket)
     }
 
     pub fn policies(&self) -> Option<&AppliedPolicies> {

@@ -233,13 +233,32 @@ fn a_push_queue_and_a_pinned_command_match_the_recorded_files() {
 }
 
 #[test]
+fn push_credentials_match_the_recorded_files() {
+    let headers = [("authorization".to_owned(), "Bearer token".to_owned())].into();
+    let push = PushSettings {
+        url: format!("https://example.com/hook{}", dwell_machine::HIDDEN_QUERY),
+        headers: vec!["authorization".into()],
+        message_headers: vec!["x-tenant".into()],
+        default_secret: Some(PushSecret { key: vec![1; 24] }),
+        credentials: Some(dwell_machine::EndpointCredentials { query: "key=1".into(), headers }),
+        ..PushSettings::default()
+    };
+    let settings = QueueSettings { push: Some(Box::new(push)), ..QueueSettings::default() };
+    let declare = Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..Default::default() });
+    check_log("push-credentials", vec![(START_MS, vec![declare])]);
+    let queue = Machine::open(&golden::rows("push-credentials")).unwrap().push_queues().remove(0);
+    assert_eq!(queue.credentials.query, "key=1");
+    assert_eq!(queue.credentials.headers["authorization"], "Bearer token");
+}
+
+#[test]
 fn a_held_push_queue_matches_the_recorded_files() {
     let url = "https://example.com/hook";
     let push = PushSettings { url: url.into(), retry_after_max_ms: 60_000, ..PushSettings::default() };
     let settings = QueueSettings { push: Some(Box::new(push)), ..QueueSettings::default() };
     let commands = vec![
         Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..Default::default() }),
-        Command::HoldPush(dwell_machine::HoldPush { queue_id: 1, url: url.into(), delay_ms: 5_000 }),
+        Command::HoldPush(dwell_machine::HoldPush { queue_id: 1, url: url.into(), delay_ms: 5_000, credentials: None }),
     ];
     check_log("push-hold", vec![(START_MS, commands)]);
     assert_eq!(Machine::open(&golden::rows("push-hold")).unwrap().push_queues()[0].held_until_ms, START_MS + 5_000);

@@ -199,30 +199,157 @@ fn a_message_that_cannot_be_pushed_is_refused_on_every_route() {
     assert_eq!(node.view().counts.ready, 0);
 }
 
+fn bind(node: &mut Node, exchange: &str, queue: &str) {
+    let binding = Binding { exchange: exchange.into(), destination: queue.into(), ..Default::default() };
+    node.apply(Command::Bind(binding));
+}
+
+/// Returns a node with the delayed exchange `dx`, to which no queue is bound.
+fn with_exchange(settings: QueueSettings) -> Node {
+    let mut node = Node::new(settings);
+    let declare = DeclareExchange { exchange: "dx".into(), routes_when_due: true, ..Default::default() };
+    node.apply(Command::DeclareExchange(declare));
+    node
+}
+
+fn with_path(exchange: &str, routing_key: &str) -> PublishMessage {
+    let message = PublishMessage { exchange: exchange.into(), routing_key: routing_key.into(), ..job("a") };
+    with_header(message, PUSH_PATH_HEADER, "b")
+}
+
+/// Returns the queue to which the push headers of the next message are confined.
+fn confinement(node: &mut Node) -> Option<String> {
+    node.run_until(node.machine.now_ms() + 1000);
+    node.receive(1);
+    let message = read_message(&node.store, node.view().id, node.runs[0].lease.sequence).unwrap().unwrap();
+    assert_eq!(message.content.headers[PUSH_PATH_HEADER], "b");
+    message.content.headers.get(PUSH_QUEUE_HEADER).cloned()
+}
+
 #[test]
-fn push_headers_are_confined_to_the_first_push_queue_that_a_message_leaves() {
+fn one_subscriber_cannot_block_an_exchange_and_no_firing_is_refused() {
+    let mut node = with_exchange(QueueSettings::default());
+    node.apply(super::fixture::declare("hooks", with_push(to("u"))));
+    let message = with_header(with_path("dx", ""), "dwell-push-header-cookie", "a");
+    let recurrence = Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms: 1000, anchor_ms: 0 })) };
+    let definition = ScheduleDefinition { message: message.clone(), recurrence, ..Default::default() };
+    let schedule = DeclareSchedule { schedule: "s".into(), definition, ..Default::default() };
+    node.apply(Command::DeclareSchedule(Box::new(schedule)));
+    bind(&mut node, "dx", "hooks");
+    node.run_until(node.machine.now_ms() + 1500);
+    let stored = node.machine.export(&node.store, "hooks", &Filter::default(), &[]).unwrap().unwrap();
+    let stored = match stored.next {
+        Some(next) => node.machine.export(&node.store, "hooks", &Filter::default(), &next).unwrap().unwrap(),
+        None => stored,
+    };
+    assert!(!stored.messages.is_empty());
+
+    bind(&mut node, "dx", QUEUE);
+    node.publish([PublishMessage { delay_ms: 1000, ..message.clone() }, message]);
+    assert_eq!(node.view().counts.ready, 1);
+}
+
+#[test]
+fn a_reused_sequence_number_reveals_an_unpushable_message() {
+    let mut node = Node::new(with_push(to("u")));
+    let publish = |digest: u8, message| {
+        let producer =
+            ProducerSequence { producer_id: "p".into(), sequence: 1, digest: digest.into(), ..Default::default() };
+        Command::Publish(Publish { messages: vec![message], producer: Some(producer) })
+    };
+    let unlisted = with_header(job("a"), "dwell-push-header-cookie", "a");
+    node.apply(publish(1, job("a")));
+    assert!(matches!(node.refusal(publish(2, job("b"))), Refusal::SequenceReused { .. }));
+    assert!(matches!(node.refusal(publish(2, unlisted.clone())), Refusal::Unpushable { .. }));
+    // A retry keeps its outcome, whatever the queue's settings are by then.
+    assert!(matches!(node.apply(publish(1, unlisted)), Reply::Published { duplicate: true, .. }));
+}
+
+#[test]
+fn push_headers_pass_through_a_delay_queue_and_are_confined_to_the_next_queue() {
     for is_moved in [false, true] {
         let mut node = Node::plain();
         for (queue, url, next) in
             [("staging", None, "hooks"), ("hooks", Some("u"), "alerts"), ("alerts", Some("v"), QUEUE)]
         {
             let push = url.map(|url| Box::new(to(url)));
-            let message_ttl_ms = if is_moved { 0 } else { 10 };
-            node.apply(super::fixture::declare(queue, QueueSettings { push, message_ttl_ms, ..dead_letters_to(next) }));
+            let settings = QueueSettings { push, message_ttl_ms: 10, ..dead_letters_to(next) };
+            node.apply(super::fixture::declare(queue, settings));
         }
-        let message = PublishMessage { routing_key: "staging".into(), ..job("a") };
-        node.publish([with_header(message, PUSH_PATH_HEADER, "b")]);
+        // An import has this mark.
+        node.publish([with_header(with_path("", "staging"), PUSH_QUEUE_HEADER, "staging")]);
         if is_moved {
             for (from, to) in [("staging", "hooks"), ("hooks", "alerts"), ("alerts", QUEUE)] {
                 node.bulk(move_all(from, to));
             }
         }
-        node.run_until(node.machine.now_ms() + 1000);
-        node.receive(1);
-        let message = read_message(&node.store, node.view().id, node.runs[0].lease.sequence).unwrap().unwrap();
-        let headers = &message.content.headers;
-        assert_eq!((&*headers[PUSH_QUEUE_HEADER], &*headers[PUSH_PATH_HEADER]), ("hooks", "b"));
+        assert_eq!(confinement(&mut node).as_deref(), Some("hooks"));
     }
+}
+
+#[test]
+fn push_headers_are_confined_after_push_is_turned_off() {
+    let mut node = Node::plain();
+    let settings = QueueSettings { push: Some(Box::new(to("u"))), message_ttl_ms: 10, ..dead_letters_to(QUEUE) };
+    node.apply(super::fixture::declare("hooks", settings));
+    node.publish([with_path("", "hooks")]);
+    let off = UpdateQueue { queue: "hooks".into(), settings: QueueSettings::default(), fields: vec!["push".into()] };
+    node.apply(Command::UpdateQueue(off));
+    node.reopen();
+    assert_eq!(confinement(&mut node).as_deref(), Some("hooks"));
+}
+
+#[test]
+fn the_push_headers_of_a_held_message_apply_only_where_it_is_routed() {
+    for (is_bound, is_moved, expected) in [(true, false, None), (true, true, None), (false, true, Some("dx@delayed"))] {
+        let mut node = with_exchange(QueueSettings::default());
+        if is_bound {
+            bind(&mut node, "dx", QUEUE);
+        }
+        node.publish([PublishMessage { delay_ms: 100, ..with_path("dx", "") }]);
+        if is_moved {
+            node.bulk(move_all("dx@delayed", QUEUE));
+        }
+        assert_eq!(confinement(&mut node).as_deref(), expected);
+    }
+}
+
+#[test]
+fn exported_push_headers_are_confined() {
+    let mut node = Node::plain();
+    node.publish([with_path("", QUEUE)]);
+    let page = node.machine.export(&node.store, QUEUE, &Filter::default(), &[]).unwrap().unwrap();
+    assert_eq!(page.messages[0].to_publish("other").content.headers[PUSH_QUEUE_HEADER], QUEUE);
+}
+
+#[test]
+fn a_higher_version_reports_that_it_undoes_a_rotation() {
+    let mut node = Node::new(authenticated("u", "", "K"));
+    node.update("push", authenticated("u", "", "L"));
+    for (version, replaced) in [(1, vec!["push.headers"]), (2, Vec::new())] {
+        let reply = node.apply(declare(version, authenticated("u", "", "K")));
+        assert_eq!(reply, Reply::QueueUpdated { kept: Vec::new(), replaced });
+    }
+}
+
+#[test]
+fn another_query_ends_a_hold() {
+    let credentials = |query: &str| EndpointCredentials { query: query.into(), ..Default::default() }.if_any();
+    let settings =
+        |query| with_push(PushSettings { credentials: credentials(query), retry_after_max_ms: 9000, ..to("u?...") });
+    let mut node = Node::new(settings("Q"));
+    let queue_id = node.machine.push_queues()[0].id;
+    let hold = HoldPush { queue_id, url: "u?...".into(), delay_ms: 5000, credentials: credentials("Q") };
+    for (command, is_held) in [
+        (Command::HoldPush(hold.clone()), true),
+        (update("push", settings("")), true),
+        (update("push", settings("R")), false),
+        (Command::HoldPush(hold), false),
+    ] {
+        node.apply(command.clone());
+        assert_eq!(node.machine.push_queues()[0].held_until_ms > 0, is_held, "{command:?}");
+    }
+    assert_eq!(node.machine.push_url(queue_id).as_deref(), Some("u?R"));
 }
 
 #[test]
@@ -284,13 +411,18 @@ fn a_hold_belongs_to_its_url_and_is_limited_by_the_current_maximum() {
     };
     let mut node = Node::new(with_max("u", 9000));
     let queue_id = node.machine.push_queues()[0].id;
-    let hold = |url: &str, delay_ms: u64| Command::HoldPush(HoldPush { queue_id, url: url.into(), delay_ms });
+    let hold = |url: &str, delay_ms: u64| {
+        Command::HoldPush(HoldPush { queue_id, url: url.into(), delay_ms, credentials: None })
+    };
     node.apply(hold("u", 0));
     let now_ms = node.machine.push_queues()[0].held_until_ms;
     for (command, expected_ms) in [
         (hold("u", 5000), 5000),
         (hold("u", 1000), 5000),
-        (Command::HoldPush(HoldPush { queue_id: queue_id + 1, url: "u".into(), delay_ms: 6000 }), 5000),
+        (
+            Command::HoldPush(HoldPush { queue_id: queue_id + 1, url: "u".into(), delay_ms: 6000, credentials: None }),
+            5000,
+        ),
         (hold("u", u64::MAX), 9000),
         (update("push", with_max("u", 10_000)), 9000),
         (update("push", with_max("u", 2000)), 2000),

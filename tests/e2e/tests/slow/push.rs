@@ -247,7 +247,7 @@ async fn credentials_reach_only_their_own_url_and_survive_a_dead_letter_queue() 
 
     let alert = alerts.next().await;
     let received = format!("{:?} {:?}", alert.head, alert.body);
-    assert!(received.contains("unknown key") && !received.contains("private"), "{received}");
+    assert!(received.contains("HTTP 401: the response is not stored") && !received.contains("private"), "{received}");
     alert.answer(StatusCode::INTERNAL_SERVER_ERROR);
     until_settled(&client, "alerts", 1).await;
     Shell { servers: cluster.client_addresses() }.run_ok("move alerts --to-queue hooks --state failed").await;

@@ -7,7 +7,7 @@ use super::fan_out::Progress;
 use super::targets::Targets;
 use super::{fan_out, removal};
 use crate::apply::step::{Departure, Step};
-use crate::command::{DeadLetter, Due};
+use crate::command::{DeadLetter, Due, release_push_headers};
 use crate::limits::{CASCADE_COPIES_MAX, DEATHS_MAX};
 use crate::record::{Death, DeathReason, Disposition, MessageRecord};
 use crate::store::{Store, StoreResult};
@@ -40,7 +40,11 @@ pub fn send(
     let death =
         Death { had_additional_keys, passed_on, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
     let key = fixed_key.clone().unwrap_or_else(|| death.routing_key.clone());
-    queue.confine_push_headers(&mut message.content);
+    if has_waited && queue.delays_for_target(&row.ticket) {
+        release_push_headers(&mut message.content.headers, &queue.name);
+    } else {
+        queue.confine_push_headers(&mut message.content);
+    }
     record_death(&mut message, death, is_amqp);
     if fixed_key.is_some() {
         message.additional_keys.clear();

@@ -9,7 +9,7 @@ use super::fan_out::Progress;
 use super::{fan_out, removal};
 use crate::apply::overlap::HeldRun;
 use crate::apply::step::{Departure, Step};
-use crate::command::Due;
+use crate::command::{Due, release_push_headers};
 use crate::effect::Effect;
 use crate::limits::CASCADE_COPIES_MAX;
 use crate::record::{Disposition, MessageRecord};
@@ -24,6 +24,7 @@ pub fn send(
 ) -> StoreResult<Progress> {
     let Departure { queue_id, row, .. } = departure;
     held::mark_delay_applied(&mut message.content);
+    release_push_headers(&mut message.content.headers, &step.queues[*queue_id].name);
     // Routing resumes at the delayed exchange, which is not always the exchange that the message was published to.
     let exchange = held::exchange_of(&step.queues[*queue_id]).unwrap_or_default().to_owned();
     let found = fan_out::targets(step, &exchange, &message.routing_key, &message);

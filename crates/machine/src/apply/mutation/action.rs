@@ -2,16 +2,16 @@
 
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::removal::Removal;
-use crate::apply::message::{conflict, lease, removal, reschedule, version};
+use crate::apply::message::{conflict, fan_out, lease, removal, reschedule, version};
 use crate::apply::step::Step;
-use crate::command::Due;
+use crate::command::{Due, has_push_headers, release_push_headers};
 use crate::effect::RevokeReason;
 use crate::record::{
     ConflictOutcome, DeathReason, DedupeKind, EndingKind, HistoryEvent, HistoryEventKind, MessageRecord,
     MutationOutcome, Ticket,
 };
 use crate::state::mutation_rules::{Action, Change, Request};
-use crate::state::{Counter, Located, MessageState, message_records, shared_bodies, versions};
+use crate::state::{Counter, Located, MessageState, held, message_records, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult};
 
 /// The place of a rescheduled member of a group among the members with the same due time.
@@ -130,6 +130,24 @@ fn record_in_destination(step: &mut Step<'_, impl Store>, destination: u64, chan
     Ok(())
 }
 
+/// Returns whether a holding queue or a delay queue would pass a message on to `target` anyway.
+fn is_waiting_for(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    ticket: &Ticket,
+    row: &MessageRecord,
+    target: u64,
+) -> bool {
+    let queue = &step.queues[queue_id];
+    let (exchange, key) = match (held::exchange_of(queue), &queue.settings().dead_letter) {
+        (Some(exchange), _) => (exchange.to_owned(), None),
+        (None, Some(next)) if queue.delays_for_target(ticket) => (next.exchange.clone(), next.routing_key.clone()),
+        _ => return false,
+    };
+    let targets = fan_out::targets(step, &exchange, key.as_ref().unwrap_or(&row.routing_key), row);
+    targets.is_some_and(|targets| targets.queues.contains(&target))
+}
+
 /// Stores a withdrawn message in the queue `target`, with its due time and all its attempts.
 fn move_to(
     step: &mut Step<'_, impl Store>,
@@ -139,7 +157,11 @@ fn move_to(
     mut row: MessageRecord,
 ) -> StoreResult<()> {
     let Located { position, ticket, .. } = found;
-    step.queues[queue_id].confine_push_headers(&mut row.content);
+    if has_push_headers(&row.content.headers) && is_waiting_for(step, queue_id, ticket, &row, target) {
+        release_push_headers(&mut row.content.headers, &step.queues[queue_id].name);
+    } else {
+        step.queues[queue_id].confine_push_headers(&mut row.content);
+    }
     row.exchange.clear();
     row.routing_key.clear();
     row.additional_keys.clear();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::pushable;
 use crate::apply::message::targets::{Routes, Targets};
 use crate::apply::step::Step;
 use crate::command::{Due, OnConflict, PublishMessage, keys_bytes};
@@ -45,12 +44,7 @@ pub fn all(step: &mut Step<'_, impl Store>, messages: &[PublishMessage]) -> Resu
     let state = Routes { queues: step.queues, topology: step.topology };
     let resolver = Resolver { state, now_ms: step.clock.now_ms() };
     let mut budget = ROUTING_COST_MAX;
-    let route_checked = |message: &PublishMessage| -> Result<Route, Refusal> {
-        let route = resolver.route(message, &mut budget)?;
-        pushable::check(&resolver.state, message, route.queues(), &mut budget)?;
-        Ok(route)
-    };
-    let routes: Result<Vec<Route>, _> = messages.iter().map(route_checked).collect();
+    let routes: Result<Vec<Route>, _> = messages.iter().map(|message| resolver.route(message, &mut budget)).collect();
     step.budget.routing = step.budget.routing.saturating_add(ROUTING_COST_MAX - budget);
     let routes = routes?;
     let copies = routes.iter().map(Route::len).sum();
@@ -72,14 +66,6 @@ pub fn all(step: &mut Step<'_, impl Store>, messages: &[PublishMessage]) -> Resu
     check_recall(step, messages, &routes)?;
     step.budget.charge_copies(additional, bytes);
     Ok(routes)
-}
-
-/// Refuses a schedule's message if a push queue could never send it. Its queue or exchange need not exist yet.
-pub fn check_pushable(step: &mut Step<'_, impl Store>, message: &PublishMessage) -> Result<(), Refusal> {
-    match all(step, std::slice::from_ref(message)) {
-        Err(refusal @ Refusal::Unpushable { .. }) => Err(refusal),
-        _ => Ok(()),
-    }
 }
 
 /// Refuses a conflict action that could apply nowhere, because its publisher lacks the recall permission on every queue

@@ -206,7 +206,6 @@ fn problem_of(refusal: Refusal) -> (i32, String) {
         Refusal::ExchangeIsInternal { exchange } => (FiringProblem::ExchangeInternal, exchange),
         Refusal::QueueFull { queue } => (FiringProblem::QueueFull, queue),
         Refusal::RecallDenied { queue } => (FiringProblem::RecallDenied, queue),
-        Refusal::Unpushable { queue, .. } => (FiringProblem::Unpushable, queue),
         _ => (FiringProblem::RoutingLimit, String::new()),
     };
     (problem.into(), subject)

@@ -44,7 +44,7 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
             if credentials.are_given() && command.forbidden().any(|action| action == DeclareAction::Push) {
                 return Ok(Reply::DeclarationForbidden(DeclareAction::Push));
             }
-            if let Some(field) = credentials.conflict_with(queue) {
+            if let Some(&field) = credentials.conflicts_with(queue).first() {
                 return Err(conflict(queue, field, "hidden".to_owned(), "another value".to_owned()).into());
             }
             Reply::QueueDeclared { created: false }
@@ -154,10 +154,11 @@ fn raise_version(
     {
         push.keep_previous_secret |= current.keep_previous_secret;
     }
+    let replaced = credentials.conflicts_with(queue);
     replace_settings(step, id, merged, credentials)?;
     let kept = compare(step.queues[id].own_settings(), &settings);
     step.queues.modify(id).set_declaration(command.version, declared);
-    Ok(Reply::QueueUpdated { kept })
+    Ok(Reply::QueueUpdated { kept, replaced })
 }
 
 /// Spells out that a versioned declaration keeps failed messages by default, because an AMQP queue would discard them.

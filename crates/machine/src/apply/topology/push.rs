@@ -48,21 +48,24 @@ impl Credentials {
         self.secret.is_some() || self.endpoint.is_some()
     }
 
-    /// Returns the name of a given value that differs from the queue's. A redeclaration must have none.
-    pub fn conflict_with(&self, queue: &Queue) -> Option<&'static str> {
+    /// Returns the names of the given values that differ from the queue's. A redeclaration must have none.
+    pub fn conflicts_with(&self, queue: &Queue) -> Vec<&'static str> {
+        let mut fields = Vec::new();
         // As with other settings, an update that removed push or replaced the URL does not fail the declaration.
-        let push = queue.own_settings().push.as_ref()?;
-        let record = queue.push_record()?;
+        let (Some(push), Some(record)) = (&queue.own_settings().push, queue.push_record()) else { return fields };
         if self.secret.as_ref().is_some_and(|secret| !record.secrets.contains(secret)) {
-            return Some("push.secret");
+            fields.push("push.secret");
         }
-        let given = self.endpoint.as_ref().filter(|_| self.url == push.url)?;
-        let current = record.credentials.as_ref()?;
+        let given = self.endpoint.as_ref().filter(|_| self.url == push.url);
+        let (Some(given), Some(current)) = (given, &record.credentials) else { return fields };
         if !given.query.is_empty() && given.query != current.query {
-            return Some("push.url");
+            fields.push("push.url");
         }
         let differs = |(name, value): (&String, &String)| current.headers.get(name).is_some_and(|it| it != value);
-        given.headers.iter().any(differs).then_some("push.headers")
+        if given.headers.iter().any(differs) {
+            fields.push("push.headers");
+        }
+        fields
     }
 
     /// Fills in the query and the header values that `settings` need and the sender omitted, from those of `queue`.
@@ -96,12 +99,18 @@ impl Credentials {
 /// [complete](Credentials::complete).
 pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSettings>, change: Credentials) {
     let queue = &step.queues[id];
-    let Some(settings) = &queue.own_settings().push else { return remove(step, id) };
+    let Some(settings) = &queue.own_settings().push else {
+        if before.is_some() {
+            // The queue must not pass for a delay queue, whose messages keep their push headers.
+            step.queues.modify(id).roster.record_pusher();
+        }
+        return remove(step, id);
+    };
     let mut record = queue.push_record().cloned().unwrap_or_default();
-    // Whoever only rotates the secret or changes a limit has not vouched for the URL.
-    let sets_url = change.take_ownership
-        || before.is_none_or(|before| before.url != settings.url)
+    let is_new_url = before.is_none_or(|before| before.url != settings.url)
         || query(record.credentials.as_ref()) != query(change.endpoint.as_ref());
+    // Whoever only rotates the secret or changes a limit has not vouched for the URL.
+    let sets_url = change.take_ownership || is_new_url;
     record.credentials = change.endpoint;
     let is_owned = sets_url && !change.sender.name.is_empty();
     if sets_url {
@@ -110,7 +119,7 @@ pub fn update(step: &mut Step<'_, impl Store>, id: u64, before: Option<&PushSett
         record.suspension = None;
     }
     record.held_until_ms = record.held_until_ms.min(step.clock.now_ms().saturating_add(settings.retry_after_max_ms));
-    if before.is_none_or(|before| before.url != settings.url) {
+    if is_new_url {
         record.held_until_ms = 0;
     }
     // A repeated request must not displace the previous secret.
@@ -148,6 +157,7 @@ pub fn hold(step: &mut Step<'_, impl Store>, command: &HoldPush) -> Reply {
     if step.queues.pushed().contains(&id)
         && let Some(settings) = step.queues[id].settings().push.as_ref().filter(|push| push.url == command.url)
         && let Some(mut record) = step.queues[id].push_record().cloned()
+        && query(record.credentials.as_ref()) == query(command.credentials.as_ref())
     {
         let until_ms = step.clock.now_ms().saturating_add(command.delay_ms.min(settings.retry_after_max_ms));
         record.held_until_ms = record.held_until_ms.max(until_ms);

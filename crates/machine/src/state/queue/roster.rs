@@ -86,6 +86,11 @@ impl Roster {
         self.owner
     }
 
+    /// Counts a pusher as a past consumer, even if it never got to attach.
+    pub fn record_pusher(&mut self) {
+        self.has_had_consumer = true;
+    }
+
     pub fn has_had_consumer(&self) -> bool {
         self.has_had_consumer
     }

@@ -69,9 +69,10 @@ impl QueuesHandler {
         let mut response = v1::DeclareQueueResponse::default();
         match self.admission.propose_queue(command, declare.queue.clone()).await {
             Ok(Reply::QueueDeclared { created }) => response.created = created,
-            Ok(Reply::QueueUpdated { kept }) => {
+            Ok(Reply::QueueUpdated { kept, replaced }) => {
                 response.updated = true;
                 response.warnings.extend(difference_warning("an earlier update of the queue", &kept));
+                response.warnings.extend(replaced.into_iter().map(replacement_warning));
             }
             Ok(Reply::QueueSuperseded { version, ignored }) => {
                 response.superseded = true;
@@ -254,6 +255,13 @@ fn difference_warning(cause: &str, differences: &[SettingDifference]) -> Option<
     };
     let settings: Vec<_> = differences.iter().map(describe).collect();
     (!settings.is_empty()).then(|| format!("{cause} has set {}", settings.join("; ")))
+}
+
+fn replacement_warning(field: &str) -> String {
+    format!(
+        "this declaration has replaced a write-only value of `{field}`; if an update had rotated it, declare the \
+         rotated value with a higher version"
+    )
 }
 
 fn queue_of(queue: QueueView, warnings: Vec<String>, health: &Assessment, may_browse: bool) -> v1::Queue {

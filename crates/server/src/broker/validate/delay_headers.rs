@@ -15,14 +15,15 @@ const FIELD: &str = "message.headers";
 /// The number of bytes of a header's name or value that an error shows.
 const SHOWN_BYTES_MAX: usize = 64;
 
-/// Checks that a message has no unknown `x-dwell-` header, and that its own timing satisfies each delay header. Negates
-/// the satisfied delays, so that a consumer can republish the headers.
+/// Checks that a message has no unknown header with a reserved prefix, and that its own timing satisfies each delay
+/// header. Negates the satisfied delays, so that a consumer can republish the headers.
 ///
 /// A message that passes also passes at any later `now_ms`, with the same result. Retries depend on that.
 pub fn check(message: &mut v1::Message, visible: Option<Visible>, now_ms: u64) -> Checked<()> {
     if let Some(name) = message.headers.keys().find(|name| reserved_headers::is_unknown(name)) {
+        let remedy = reserved_headers::unknown_remedy(name);
         let name = truncate(name, SHOWN_BYTES_MAX);
-        return invalid(FIELD, format!("has the unknown header `{name}`; {}", reserved_headers::unknown_remedy()));
+        return invalid(FIELD, format!("has the unknown header `{name}`; {remedy}"));
     }
     if let Some(Unsatisfied { name, value, field }) = delay_headers::unsatisfied(message, visible, now_ms) {
         let value = truncate(value, SHOWN_BYTES_MAX);
@@ -109,6 +110,18 @@ mod tests {
         assert_eq!(stored(amqp(X_DELAY), Some(Visible::DelayMs(500))).unwrap(), "500");
         assert!(stored(amqp(DELAYS[0]), None).is_err());
         assert_eq!(stored(amqp("X-Delay"), None).unwrap(), "500");
+    }
+
+    #[test]
+    fn a_misspelled_push_header_is_refused() {
+        use dwell_machine::{PUSH_HEADER_PREFIX, PUSH_PATH_HEADER, PUSH_QUEUE_HEADER};
+
+        for name in ["Dwell-Push-Path", "dwell_push_path", "dwell-push-headers-X", PUSH_HEADER_PREFIX] {
+            assert!(stored(message(name, "a"), None).unwrap_err().contains(PUSH_PATH_HEADER), "{name}");
+        }
+        for name in [PUSH_PATH_HEADER, PUSH_QUEUE_HEADER, &format!("{PUSH_HEADER_PREFIX}X"), "dwell-pushed"] {
+            assert!(stored(message(name, "a"), None).is_ok(), "{name}");
+        }
     }
 
     #[test]

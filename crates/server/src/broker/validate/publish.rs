@@ -105,6 +105,9 @@ pub(super) fn publish_message(
     let expires_at_ms = optional_time("timing.expires_at_ms", timing.expires_at_ms, now_ms)?;
     let mut application = message.message.unwrap_or_default();
     delay_headers::check(&mut application, timing.visible, now_ms)?;
+    if timing.was_held {
+        machine::release_push_headers(&mut application.headers, &machine::holding_queue(&message.exchange));
+    }
     let priority = priority("message.priority", application.priority)?;
     let mut checked = machine::PublishMessage {
         routing_key: message.routing_key,

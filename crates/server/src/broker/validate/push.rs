@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use dwell_machine::limits::TIMEOUT_MS_MIN;
-use dwell_machine::{EndpointCredentials, HIDDEN_QUERY, PushSecret, PushSettings, hide_query, is_http_header_value};
+use dwell_machine::{
+    EndpointCredentials, HIDDEN_QUERY, PushSecret, PushSettings, hide_query, is_http_header_value,
+    is_reserved_http_header,
+};
 use dwell_proto::v1;
 use http::Uri;
 
@@ -23,24 +26,6 @@ const RETRY_AFTER_MS_MAX: u64 = 7 * 24 * 3_600_000;
 const HEADERS_MAX: usize = 32;
 const HEADER_NAME_BYTES_MAX: usize = 128;
 const HEADER_VALUE_BYTES_MAX: usize = 8192;
-/// The headers that Dwell sets itself, or that control the connection. Each entry also covers the names that continue
-/// it after a hyphen.
-const RESERVED_HEADERS: &[&str] = &[
-    "connection",
-    "content",
-    "dwell",
-    "expect",
-    "host",
-    "http2-settings",
-    "keep-alive",
-    "proxy",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-    "user-agent",
-    "webhook",
-];
 
 /// Validates push settings and fills in the defaults. The pusher checks the allow list.
 pub(super) fn push_settings(given: v1::PushSettings) -> Checked<PushSettings> {
@@ -107,9 +92,7 @@ fn header_names<'a>(field: &str, names: impl ExactSizeIterator<Item = &'a String
             let problem = format!("must have names of 1 to {HEADER_NAME_BYTES_MAX} letters, digits, `-` and `_`");
             return invalid(field, problem);
         }
-        let folded = folded(name);
-        let mut remainders = RESERVED_HEADERS.iter().filter_map(|reserved| folded.strip_prefix(*reserved));
-        if remainders.any(|rest| rest.is_empty() || rest.starts_with('-')) {
+        if is_reserved_http_header(name) {
             return invalid(
                 field,
                 format!("must not have `{name}`, which Dwell sets or which controls the connection"),

@@ -80,3 +80,24 @@ async fn a_410_fails_only_its_message_and_for_good() {
     let events = client.history("hooks", "gone").await.unwrap().events;
     assert!(events.iter().any(|event| event.error == "HTTP 410: unsubscribed"), "{events:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_new_query_takes_over_a_hung_request_and_ends_a_hold() {
+    let (_cluster, client, mut endpoint) = start(1).await;
+    let base = endpoint.settings();
+    let with_key = |key: u8| pushing(PushSettings { url: format!("{}?key={key}", base.url), ..base.clone() });
+    client.declare_queue("hooks", with_key(1)).await.unwrap();
+    client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap();
+    let _hung = endpoint.next().await;
+
+    client.update_queue("hooks", with_key(2)).await.unwrap();
+    let call = endpoint.next().await;
+    assert_eq!((call.head.uri.query(), call.header("dwell-attempt")), (Some("key=2"), "1"));
+    call.answer((StatusCode::TOO_MANY_REQUESTS, [("retry-after", "3600")]));
+    until_held(&client).await;
+
+    client.update_queue("hooks", with_key(3)).await.unwrap();
+    client.publish_one(PublishMessage::new("hooks", "b")).await.unwrap();
+    assert_eq!(endpoint.next().await.head.uri.query(), Some("key=3"));
+}
