@@ -234,6 +234,7 @@ pub(crate) struct RefusalRecord {
     pub kind: i32,
     #[prost(string, tag = "2")]
     pub name: String,
+    /// The routing key, or the name of a push header.
     #[prost(string, tag = "3")]
     pub routing_key: String,
     #[prost(uint64, tag = "4")]
@@ -259,6 +260,13 @@ pub(crate) enum RefusalKind {
     NoRoomToRetry = 13,
     InDelayQueue = 14,
     HoldingQueueTarget = 20,
+    PushPathTooLong = 21,
+    PushPathMalformed = 22,
+    PushPathEscapes = 23,
+    PushSecondQuery = 24,
+    PushHeaderNotListed = 25,
+    PushHeaderReserved = 26,
+    PushHeaderValue = 27,
 }
 
 /// A row of [`crate::Table::Dedupe`].

@@ -1,5 +1,6 @@
 //! Converts replies to and from their stored form. Replies are stored so that a retry gets the same result.
 
+use crate::command::Unpushable;
 use crate::limits::{COPIED_BYTES_MAX, COPIES_MAX, ROUTING_COST_MAX, TARGETS_MAX, WIDE_COPIES_MAX};
 use crate::record::{
     CopyRecord, MutatedMessageRecord, MutatedRecord, OutcomeRecord, RefusalKind, RefusalRecord, ResultRecord,
@@ -76,6 +77,18 @@ fn refusal_record(refusal: &Refusal) -> RefusalRecord {
         Refusal::TooMuchCopying { bytes, .. } => (RefusalKind::TooMuchCopying, String::new(), "", *bytes as u64),
         Refusal::TooMuchRouting { .. } => (RefusalKind::TooMuchRouting, String::new(), "", 0),
         Refusal::NothingToDo => (RefusalKind::NothingToDo, String::new(), "", 0),
+        Refusal::Unpushable { queue, problem } => {
+            let (kind, header, bytes) = match problem {
+                Unpushable::PathTooLong(bytes) => (RefusalKind::PushPathTooLong, "", *bytes as u64),
+                Unpushable::PathMalformed => (RefusalKind::PushPathMalformed, "", 0),
+                Unpushable::PathEscapes => (RefusalKind::PushPathEscapes, "", 0),
+                Unpushable::SecondQuery => (RefusalKind::PushSecondQuery, "", 0),
+                Unpushable::HeaderNotListed(header) => (RefusalKind::PushHeaderNotListed, header.as_str(), 0),
+                Unpushable::HeaderReserved(header) => (RefusalKind::PushHeaderReserved, header.as_str(), 0),
+                Unpushable::HeaderValue(header) => (RefusalKind::PushHeaderValue, header.as_str(), 0),
+            };
+            (kind, queue.clone(), header, bytes)
+        }
         // The only other error that a publish, recall, reschedule or expire request can return is `TooManyTargets`.
         _ => (RefusalKind::TooManyTargets, String::new(), "", 0),
     };
@@ -123,7 +136,18 @@ fn to_result(row: ResultRecord) -> PublishResult {
 }
 
 fn to_refusal(row: RefusalRecord) -> Refusal {
+    let queue = row.name.clone();
+    let unpushable = |problem| Refusal::Unpushable { queue, problem };
     match row.kind() {
+        RefusalKind::PushPathTooLong => {
+            unpushable(Unpushable::PathTooLong(usize::try_from(row.number).unwrap_or(usize::MAX)))
+        }
+        RefusalKind::PushPathMalformed => unpushable(Unpushable::PathMalformed),
+        RefusalKind::PushPathEscapes => unpushable(Unpushable::PathEscapes),
+        RefusalKind::PushSecondQuery => unpushable(Unpushable::SecondQuery),
+        RefusalKind::PushHeaderNotListed => unpushable(Unpushable::HeaderNotListed(row.routing_key)),
+        RefusalKind::PushHeaderReserved => unpushable(Unpushable::HeaderReserved(row.routing_key)),
+        RefusalKind::PushHeaderValue => unpushable(Unpushable::HeaderValue(row.routing_key)),
         RefusalKind::ExchangeNotFound => Refusal::ExchangeNotFound { exchange: row.name },
         RefusalKind::ExchangeIsInternal => Refusal::ExchangeIsInternal { exchange: row.name },
         RefusalKind::Unroutable => Refusal::Unroutable { exchange: row.name, routing_key: row.routing_key },
@@ -146,5 +170,26 @@ fn to_refusal(row: RefusalRecord) -> Refusal {
         RefusalKind::RecallDenied => Refusal::RecallDenied { queue: row.name },
         RefusalKind::QueueFull => Refusal::QueueFull { queue: row.name },
         RefusalKind::LeaseLost => Refusal::LeaseLost { queue: row.name, sequence: row.number },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_of_a_message_that_cannot_be_pushed_gets_the_same_refusal() {
+        for problem in [
+            Unpushable::PathTooLong(5000),
+            Unpushable::PathMalformed,
+            Unpushable::PathEscapes,
+            Unpushable::SecondQuery,
+            Unpushable::HeaderNotListed("tenant".into()),
+            Unpushable::HeaderReserved("host".into()),
+            Unpushable::HeaderValue("tenant".into()),
+        ] {
+            let reply = Reply::Refused(Refusal::Unpushable { queue: "hooks".into(), problem });
+            assert_eq!(to_reply(to_record(&reply)), reply);
+        }
     }
 }
