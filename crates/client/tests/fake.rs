@@ -439,6 +439,10 @@ impl Inventory for Service {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 
+    async fn get_outcome(&self, _: Request<v1::GetOutcomeRequest>) -> Result<Response<v1::GetOutcomeResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     async fn retry_matching(
         &self,
         _: Request<v1::RetryMatchingRequest>,

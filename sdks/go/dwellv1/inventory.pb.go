@@ -4313,6 +4313,166 @@ func (x *TimelineQueue) GetMessages() uint64 {
 	return 0
 }
 
+// Request message for `Inventory.GetOutcome`.
+type GetOutcomeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The producer ID. Must be 1 to 255 bytes.
+	ProducerId string `protobuf:"bytes,1,opt,name=producer_id,json=producerId,proto3" json:"producer_id,omitempty"`
+	// The sequence number of the request.
+	Sequence      uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetOutcomeRequest) Reset() {
+	*x = GetOutcomeRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetOutcomeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetOutcomeRequest) ProtoMessage() {}
+
+func (x *GetOutcomeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetOutcomeRequest.ProtoReflect.Descriptor instead.
+func (*GetOutcomeRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *GetOutcomeRequest) GetProducerId() string {
+	if x != nil {
+		return x.ProducerId
+	}
+	return ""
+}
+
+func (x *GetOutcomeRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+// Response message for `Inventory.GetOutcome`.
+type GetOutcomeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unset if the sequence number is unused or too old. A handle lacks its queue if the request named that queue, and
+	// `original_state` is not known.
+	//
+	// Types that are valid to be assigned to Outcome:
+	//
+	//	*GetOutcomeResponse_Published
+	//	*GetOutcomeResponse_Mutated
+	//	*GetOutcomeResponse_Refusal
+	Outcome       isGetOutcomeResponse_Outcome `protobuf_oneof:"outcome"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetOutcomeResponse) Reset() {
+	*x = GetOutcomeResponse{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetOutcomeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetOutcomeResponse) ProtoMessage() {}
+
+func (x *GetOutcomeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetOutcomeResponse.ProtoReflect.Descriptor instead.
+func (*GetOutcomeResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *GetOutcomeResponse) GetOutcome() isGetOutcomeResponse_Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
+}
+
+func (x *GetOutcomeResponse) GetPublished() *PublishResponse {
+	if x != nil {
+		if x, ok := x.Outcome.(*GetOutcomeResponse_Published); ok {
+			return x.Published
+		}
+	}
+	return nil
+}
+
+func (x *GetOutcomeResponse) GetMutated() *MutationResponse {
+	if x != nil {
+		if x, ok := x.Outcome.(*GetOutcomeResponse_Mutated); ok {
+			return x.Mutated
+		}
+	}
+	return nil
+}
+
+func (x *GetOutcomeResponse) GetRefusal() string {
+	if x != nil {
+		if x, ok := x.Outcome.(*GetOutcomeResponse_Refusal); ok {
+			return x.Refusal
+		}
+	}
+	return ""
+}
+
+type isGetOutcomeResponse_Outcome interface {
+	isGetOutcomeResponse_Outcome()
+}
+
+type GetOutcomeResponse_Published struct {
+	// The response to a publish or a transaction.
+	Published *PublishResponse `protobuf:"bytes,1,opt,name=published,proto3,oneof"`
+}
+
+type GetOutcomeResponse_Mutated struct {
+	// The response to a recall, reschedule, expiry or retry.
+	Mutated *MutationResponse `protobuf:"bytes,2,opt,name=mutated,proto3,oneof"`
+}
+
+type GetOutcomeResponse_Refusal struct {
+	// The error of a request that has used its sequence number, but had no effect.
+	Refusal string `protobuf:"bytes,3,opt,name=refusal,proto3,oneof"`
+}
+
+func (*GetOutcomeResponse_Published) isGetOutcomeResponse_Outcome() {}
+
+func (*GetOutcomeResponse_Mutated) isGetOutcomeResponse_Outcome() {}
+
+func (*GetOutcomeResponse_Refusal) isGetOutcomeResponse_Outcome() {}
+
 var File_dwell_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_inventory_proto_rawDesc = "" +
@@ -4636,7 +4796,16 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x12utc_offset_seconds\x18\x05 \x01(\x11R\x10utcOffsetSeconds\"?\n" +
 	"\rTimelineQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xdc\x03\n" +
+	"\bmessages\x18\x02 \x01(\x04R\bmessages\"P\n" +
+	"\x11GetOutcomeRequest\x12\x1f\n" +
+	"\vproducer_id\x18\x01 \x01(\tR\n" +
+	"producerId\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\"\xae\x01\n" +
+	"\x12GetOutcomeResponse\x129\n" +
+	"\tpublished\x18\x01 \x01(\v2\x19.dwell.v1.PublishResponseH\x00R\tpublished\x126\n" +
+	"\amutated\x18\x02 \x01(\v2\x1a.dwell.v1.MutationResponseH\x00R\amutated\x12\x1a\n" +
+	"\arefusal\x18\x03 \x01(\tH\x00R\arefusalB\t\n" +
+	"\aoutcome*\xdc\x03\n" +
 	"\x0fMutationOutcome\x12 \n" +
 	"\x1cMUTATION_OUTCOME_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15MUTATION_OUTCOME_DONE\x10\x01\x12\x1b\n" +
@@ -4695,13 +4864,15 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x14CALENDAR_UNIT_MINUTE\x10\x01\x12\x16\n" +
 	"\x12CALENDAR_UNIT_HOUR\x10\x02\x12\x15\n" +
 	"\x11CALENDAR_UNIT_DAY\x10\x03\x12\x17\n" +
-	"\x13CALENDAR_UNIT_MONTH\x10\x042\xcb\v\n" +
+	"\x13CALENDAR_UNIT_MONTH\x10\x042\x94\f\n" +
 	"\tInventory\x12=\n" +
 	"\x06Recall\x12\x17.dwell.v1.RecallRequest\x1a\x1a.dwell.v1.MutationResponse\x12E\n" +
 	"\n" +
 	"Reschedule\x12\x1b.dwell.v1.RescheduleRequest\x1a\x1a.dwell.v1.MutationResponse\x12C\n" +
 	"\tExpireNow\x12\x1a.dwell.v1.ExpireNowRequest\x1a\x1a.dwell.v1.MutationResponse\x12;\n" +
-	"\x05Retry\x12\x16.dwell.v1.RetryRequest\x1a\x1a.dwell.v1.MutationResponse\x12O\n" +
+	"\x05Retry\x12\x16.dwell.v1.RetryRequest\x1a\x1a.dwell.v1.MutationResponse\x12G\n" +
+	"\n" +
+	"GetOutcome\x12\x1b.dwell.v1.GetOutcomeRequest\x1a\x1c.dwell.v1.GetOutcomeResponse\x12O\n" +
 	"\x0eRecallMatching\x12\x1f.dwell.v1.RecallMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12W\n" +
 	"\x12RescheduleMatching\x12#.dwell.v1.RescheduleMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12O\n" +
 	"\x0eExpireMatching\x12\x1f.dwell.v1.ExpireMatchingRequest\x1a\x1a.dwell.v1.MutationProgress0\x01\x12M\n" +
@@ -4734,7 +4905,7 @@ func file_dwell_v1_inventory_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_dwell_v1_inventory_proto_goTypes = []any{
 	(MutationOutcome)(0),              // 0: dwell.v1.MutationOutcome
 	(HistoryGap)(0),                   // 1: dwell.v1.HistoryGap
@@ -4788,31 +4959,34 @@ var file_dwell_v1_inventory_proto_goTypes = []any{
 	(*GetTimelineResponse)(nil),       // 49: dwell.v1.GetTimelineResponse
 	(*TimelineBucket)(nil),            // 50: dwell.v1.TimelineBucket
 	(*TimelineQueue)(nil),             // 51: dwell.v1.TimelineQueue
-	nil,                               // 52: dwell.v1.Filter.HeadersEntry
-	(*Handle)(nil),                    // 53: dwell.v1.Handle
-	(MessageState)(0),                 // 54: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 55: dwell.v1.ProducerSequence
-	(*Message)(nil),                   // 56: dwell.v1.Message
-	(*Death)(nil),                     // 57: dwell.v1.Death
-	(DeathReason)(0),                  // 58: dwell.v1.DeathReason
-	(*PublishMessage)(nil),            // 59: dwell.v1.PublishMessage
-	(*QueueCounts)(nil),               // 60: dwell.v1.QueueCounts
+	(*GetOutcomeRequest)(nil),         // 52: dwell.v1.GetOutcomeRequest
+	(*GetOutcomeResponse)(nil),        // 53: dwell.v1.GetOutcomeResponse
+	nil,                               // 54: dwell.v1.Filter.HeadersEntry
+	(*Handle)(nil),                    // 55: dwell.v1.Handle
+	(MessageState)(0),                 // 56: dwell.v1.MessageState
+	(*ProducerSequence)(nil),          // 57: dwell.v1.ProducerSequence
+	(*Message)(nil),                   // 58: dwell.v1.Message
+	(*Death)(nil),                     // 59: dwell.v1.Death
+	(DeathReason)(0),                  // 60: dwell.v1.DeathReason
+	(*PublishMessage)(nil),            // 61: dwell.v1.PublishMessage
+	(*QueueCounts)(nil),               // 62: dwell.v1.QueueCounts
+	(*PublishResponse)(nil),           // 63: dwell.v1.PublishResponse
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	6,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
 	8,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
-	53, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
-	54, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
-	52, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
+	55, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
+	56, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
+	54, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
 	5,  // 5: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	55, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	57, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 7: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
 	9,  // 8: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	55, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	57, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 10: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	55, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	57, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 12: dwell.v1.RetryRequest.target:type_name -> dwell.v1.Target
-	55, // 13: dwell.v1.RetryRequest.producer:type_name -> dwell.v1.ProducerSequence
+	57, // 13: dwell.v1.RetryRequest.producer:type_name -> dwell.v1.ProducerSequence
 	7,  // 14: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
 	7,  // 15: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
 	9,  // 16: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
@@ -4820,91 +4994,95 @@ var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	7,  // 18: dwell.v1.RetryMatchingRequest.selection:type_name -> dwell.v1.Selection
 	7,  // 19: dwell.v1.MoveMatchingRequest.selection:type_name -> dwell.v1.Selection
 	20, // 20: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	53, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	55, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
 	0,  // 22: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	53, // 23: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	54, // 24: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	56, // 25: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	57, // 26: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	55, // 23: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	56, // 24: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	58, // 25: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	59, // 26: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
 	23, // 27: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
-	58, // 28: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
+	60, // 28: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
 	22, // 29: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
 	22, // 30: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
 	37, // 31: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
 	30, // 32: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
-	53, // 33: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
-	54, // 34: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
+	55, // 33: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
+	56, // 34: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
 	37, // 35: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
 	1,  // 36: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
 	23, // 37: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
 	3,  // 38: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
 	33, // 39: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
 	37, // 40: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
-	54, // 41: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
+	56, // 41: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
 	36, // 42: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
 	23, // 43: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
 	3,  // 44: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
 	2,  // 45: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	54, // 46: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	56, // 46: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
 	8,  // 47: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
 	22, // 48: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
 	8,  // 49: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
 	42, // 50: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
-	59, // 51: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
-	54, // 52: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
+	61, // 51: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
+	56, // 52: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
 	8,  // 53: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
 	22, // 54: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
-	60, // 55: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
-	60, // 56: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	62, // 55: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
+	62, // 56: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
 	47, // 57: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
 	4,  // 58: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
 	50, // 59: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
 	51, // 60: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	60, // 61: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	62, // 61: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
 	4,  // 62: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
-	10, // 63: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	11, // 64: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	12, // 65: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	13, // 66: dwell.v1.Inventory.Retry:input_type -> dwell.v1.RetryRequest
-	14, // 67: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	15, // 68: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	16, // 69: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	17, // 70: dwell.v1.Inventory.RetryMatching:input_type -> dwell.v1.RetryMatchingRequest
-	18, // 71: dwell.v1.Inventory.MoveMatching:input_type -> dwell.v1.MoveMatchingRequest
-	24, // 72: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	26, // 73: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	28, // 74: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
-	31, // 75: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
-	34, // 76: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
-	38, // 77: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	40, // 78: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
-	43, // 79: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
-	45, // 80: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	48, // 81: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	19, // 82: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	19, // 83: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	19, // 84: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	19, // 85: dwell.v1.Inventory.Retry:output_type -> dwell.v1.MutationResponse
-	21, // 86: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	21, // 87: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	21, // 88: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	21, // 89: dwell.v1.Inventory.RetryMatching:output_type -> dwell.v1.MutationProgress
-	21, // 90: dwell.v1.Inventory.MoveMatching:output_type -> dwell.v1.MutationProgress
-	25, // 91: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	27, // 92: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	29, // 93: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
-	32, // 94: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
-	35, // 95: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
-	39, // 96: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	41, // 97: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
-	44, // 98: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
-	46, // 99: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	49, // 100: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	82, // [82:101] is the sub-list for method output_type
-	63, // [63:82] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	63, // 63: dwell.v1.GetOutcomeResponse.published:type_name -> dwell.v1.PublishResponse
+	19, // 64: dwell.v1.GetOutcomeResponse.mutated:type_name -> dwell.v1.MutationResponse
+	10, // 65: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	11, // 66: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	12, // 67: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	13, // 68: dwell.v1.Inventory.Retry:input_type -> dwell.v1.RetryRequest
+	52, // 69: dwell.v1.Inventory.GetOutcome:input_type -> dwell.v1.GetOutcomeRequest
+	14, // 70: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	15, // 71: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	16, // 72: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	17, // 73: dwell.v1.Inventory.RetryMatching:input_type -> dwell.v1.RetryMatchingRequest
+	18, // 74: dwell.v1.Inventory.MoveMatching:input_type -> dwell.v1.MoveMatchingRequest
+	24, // 75: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	26, // 76: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	28, // 77: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
+	31, // 78: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
+	34, // 79: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
+	38, // 80: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	40, // 81: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
+	43, // 82: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
+	45, // 83: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	48, // 84: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	19, // 85: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	19, // 86: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	19, // 87: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	19, // 88: dwell.v1.Inventory.Retry:output_type -> dwell.v1.MutationResponse
+	53, // 89: dwell.v1.Inventory.GetOutcome:output_type -> dwell.v1.GetOutcomeResponse
+	21, // 90: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	21, // 91: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	21, // 92: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	21, // 93: dwell.v1.Inventory.RetryMatching:output_type -> dwell.v1.MutationProgress
+	21, // 94: dwell.v1.Inventory.MoveMatching:output_type -> dwell.v1.MutationProgress
+	25, // 95: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	27, // 96: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	29, // 97: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
+	32, // 98: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
+	35, // 99: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
+	39, // 100: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	41, // 101: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
+	44, // 102: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
+	46, // 103: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	49, // 104: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	85, // [85:105] is the sub-list for method output_type
+	65, // [65:85] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }
@@ -4924,13 +5102,18 @@ func file_dwell_v1_inventory_proto_init() {
 		(*NewTime_DueAtMs)(nil),
 	}
 	file_dwell_v1_inventory_proto_msgTypes[43].OneofWrappers = []any{}
+	file_dwell_v1_inventory_proto_msgTypes[48].OneofWrappers = []any{
+		(*GetOutcomeResponse_Published)(nil),
+		(*GetOutcomeResponse_Mutated)(nil),
+		(*GetOutcomeResponse_Refusal)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_inventory_proto_rawDesc), len(file_dwell_v1_inventory_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   48,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

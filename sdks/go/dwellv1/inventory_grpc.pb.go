@@ -25,6 +25,7 @@ const (
 	Inventory_Reschedule_FullMethodName         = "/dwell.v1.Inventory/Reschedule"
 	Inventory_ExpireNow_FullMethodName          = "/dwell.v1.Inventory/ExpireNow"
 	Inventory_Retry_FullMethodName              = "/dwell.v1.Inventory/Retry"
+	Inventory_GetOutcome_FullMethodName         = "/dwell.v1.Inventory/GetOutcome"
 	Inventory_RecallMatching_FullMethodName     = "/dwell.v1.Inventory/RecallMatching"
 	Inventory_RescheduleMatching_FullMethodName = "/dwell.v1.Inventory/RescheduleMatching"
 	Inventory_ExpireMatching_FullMethodName     = "/dwell.v1.Inventory/ExpireMatching"
@@ -90,6 +91,9 @@ type InventoryClient interface {
 	// - `INVALID_ARGUMENT`: A field is invalid, or `target.revoke` is set.
 	// - `FAILED_PRECONDITION`: A queue is too full for the jobs, or the producer sequence is wrong.
 	Retry(ctx context.Context, in *RetryRequest, opts ...grpc.CallOption) (*MutationResponse, error)
+	// Returns the stored response to one of the caller's last 256 requests with a producer ID. Unlike a retry, it needs no
+	// permission, so a producer that has lost one can still learn whether its request took effect.
+	GetOutcome(ctx context.Context, in *GetOutcomeRequest, opts ...grpc.CallOption) (*GetOutcomeResponse, error)
 	// Recalls all messages that match a filter, in one queue or in all queues, or the messages with the given handles.
 	//
 	// The server processes messages in bounded batches, interleaved with other requests, and sends a progress update
@@ -255,6 +259,16 @@ func (c *inventoryClient) Retry(ctx context.Context, in *RetryRequest, opts ...g
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MutationResponse)
 	err := c.cc.Invoke(ctx, Inventory_Retry_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *inventoryClient) GetOutcome(ctx context.Context, in *GetOutcomeRequest, opts ...grpc.CallOption) (*GetOutcomeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetOutcomeResponse)
+	err := c.cc.Invoke(ctx, Inventory_GetOutcome_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -522,6 +536,9 @@ type InventoryServer interface {
 	// - `INVALID_ARGUMENT`: A field is invalid, or `target.revoke` is set.
 	// - `FAILED_PRECONDITION`: A queue is too full for the jobs, or the producer sequence is wrong.
 	Retry(context.Context, *RetryRequest) (*MutationResponse, error)
+	// Returns the stored response to one of the caller's last 256 requests with a producer ID. Unlike a retry, it needs no
+	// permission, so a producer that has lost one can still learn whether its request took effect.
+	GetOutcome(context.Context, *GetOutcomeRequest) (*GetOutcomeResponse, error)
 	// Recalls all messages that match a filter, in one queue or in all queues, or the messages with the given handles.
 	//
 	// The server processes messages in bounded batches, interleaved with other requests, and sends a progress update
@@ -665,6 +682,9 @@ func (UnimplementedInventoryServer) ExpireNow(context.Context, *ExpireNowRequest
 func (UnimplementedInventoryServer) Retry(context.Context, *RetryRequest) (*MutationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Retry not implemented")
 }
+func (UnimplementedInventoryServer) GetOutcome(context.Context, *GetOutcomeRequest) (*GetOutcomeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetOutcome not implemented")
+}
 func (UnimplementedInventoryServer) RecallMatching(*RecallMatchingRequest, grpc.ServerStreamingServer[MutationProgress]) error {
 	return status.Error(codes.Unimplemented, "method RecallMatching not implemented")
 }
@@ -799,6 +819,24 @@ func _Inventory_Retry_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(InventoryServer).Retry(ctx, req.(*RetryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Inventory_GetOutcome_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetOutcomeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InventoryServer).GetOutcome(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inventory_GetOutcome_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InventoryServer).GetOutcome(ctx, req.(*GetOutcomeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1046,6 +1084,10 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Retry",
 			Handler:    _Inventory_Retry_Handler,
+		},
+		{
+			MethodName: "GetOutcome",
+			Handler:    _Inventory_GetOutcome_Handler,
 		},
 		{
 			MethodName: "GetMessage",

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use dwell_proto::v1::get_outcome_response::Outcome;
 use dwell_proto::v1::{self, ErrorReason, ProducerSequence};
 use futures::FutureExt as _;
 use futures::future::RemoteHandle;
@@ -34,7 +35,8 @@ pub enum SequencedRequest {
     /// [`SequencedOutcome::Published`].
     ///
     /// Send this in place of a request that you abandon. If it succeeds, that request never has taken effect and never
-    /// will. If it fails with [`ErrorReason::SequenceReused`], that request got there first.
+    /// will. If it fails with [`ErrorReason::SequenceReused`], that request got there first, and
+    /// [`Client::applied_outcome`] returns its result.
     Skip,
 }
 
@@ -66,6 +68,17 @@ impl Client {
         request: SequencedRequest,
     ) -> Result<SequencedOutcome, Error> {
         self.send_numbered(&producer, &request).await
+    }
+
+    /// Returns the outcome of one of the producer's last 256 requests, or `None` if it was refused or is unknown. Unlike
+    /// a retry, this needs no permission. Handles may lack their queue.
+    pub async fn applied_outcome(&self, producer: &ProducerSequence) -> Result<Option<SequencedOutcome>, Error> {
+        let request = v1::GetOutcomeRequest { producer_id: producer.producer_id.clone(), sequence: producer.sequence };
+        Ok(match self.read(request).await?.outcome {
+            Some(Outcome::Published(response)) => Some(published(response.results)),
+            Some(Outcome::Mutated(response)) => Some(mutated(response)),
+            Some(Outcome::Refusal(_)) | None => None,
+        })
     }
 
     /// Creates a pipeline for the requests of one durable producer.

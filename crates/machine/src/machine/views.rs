@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::core::Machine;
 use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition, Suspension};
 use crate::record::{AppliedPolicies, Counts, FiringRecord, QueueKind, Totals};
-use crate::state::{Clock, Exchange, Queue, Schedule, State};
+use crate::reply::Reply;
+use crate::state::{Clock, Exchange, Producers, Queue, Schedule, State};
 use crate::store::{Store, StoreRead, StoreResult};
 
 /// A read-only view of a queue.
@@ -337,6 +338,12 @@ impl Machine {
             has_ended: row.has_ended,
             position: self.state.producers.positions.get(producer_id).cloned().unwrap_or_default(),
         }))
+    }
+
+    /// Returns the reply to a producer's command, unless `sequence` is unused or too old. It does not have the current
+    /// state of the originals of duplicates.
+    pub fn producer_reply(store: &impl StoreRead, producer_id: &str, sequence: u64) -> StoreResult<Option<Reply>> {
+        Producers::reply(store, producer_id, sequence)
     }
 
     /// Returns the sorted, [scoped](crate::scoped_to_user) IDs of the durable producers.

@@ -92,6 +92,11 @@ impl Producers {
         self.dirty.insert(producer_id, ProducerRecord { last_sequence: sequence, has_ended, ..row });
     }
 
+    /// Returns the stored reply to a producer's command.
+    pub fn reply(store: &impl StoreRead, id: &str, sequence: u64) -> StoreResult<Option<Reply>> {
+        Ok(store.get_record(Table::Outcomes, &key::outcome(id, sequence))?.map(to_reply))
+    }
+
     /// Deletes a durable producer. Returns `false` if there is none with this ID.
     pub fn delete(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: &str) -> StoreResult<bool> {
         let Some(row) = self.get(store, id)? else { return Ok(false) };

@@ -74,6 +74,7 @@ operations! {
         };
         // Producer IDs are scoped to the caller.
         GetProducerRequest => producers.get_producer, Status, |_| vec![User];
+        GetOutcomeRequest => producers.get_outcome, Status, |_| vec![User];
         ListProducersRequest => producers.list_producers, Status, |_| vec![User];
         DeleteProducerRequest => producers.delete_producer, Change, |it| {
             vec![if it.user.is_some() { Administrator } else { AnyChange }]

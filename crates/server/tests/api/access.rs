@@ -236,6 +236,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Messages/Extend", v1::ExtendRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Messages/Transact", transact.encode_to_vec(), "rw"),
         ("Messages/GetProducer", v1::GetProducerRequest { producer_id: "p".into() }.encode_to_vec(), ""),
+        ("Inventory/GetOutcome", v1::GetOutcomeRequest { producer_id: q(), sequence: 1 }.encode_to_vec(), ""),
         ("Messages/ListProducers", list(), ""),
         (
             "Messages/DeleteProducer",

@@ -113,7 +113,7 @@ fn command(
     }
 }
 
-fn mutated_of(
+pub(super) fn mutated_of(
     namespace: &Namespace,
     queue: &str,
     held: &[HeldMessages],

@@ -1,24 +1,29 @@
 //! Reading, listing and deleting producers.
 
-use dwell_machine::{Command, DeleteProducer, StoreError, scoped_to_user, split_producer_id};
+use dwell_machine::{Command, DeleteProducer, Machine, Reply, StoreError, scoped_to_user, split_producer_id};
 use dwell_proto::v1;
+use dwell_proto::v1::get_outcome_response::Outcome;
 
 use crate::auth::Requirement;
 use crate::broker::context::{CallContext, user_of};
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
+use crate::broker::handlers::mutate::mutated_of;
+use crate::broker::handlers::publish::result_of;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
+use crate::namespaces::namespace::Namespace;
 
 /// Handles requests about producers.
 pub struct ProducersHandler {
     executor: Executor,
+    namespace: Namespace,
 }
 
 impl ProducersHandler {
     pub fn new(resources: &Resources) -> Self {
-        Self { executor: Executor::new(resources) }
+        Self { executor: Executor::new(resources), namespace: resources.namespace.clone() }
     }
 
     #[tracing::instrument(skip_all, fields(namespace = call.caller.namespace(), producer = %request.producer_id))]
@@ -39,6 +44,35 @@ impl ProducersHandler {
                 position: known.position,
             },
         ))
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = call.caller.namespace(), producer = %request.producer_id))]
+    pub async fn get_outcome(
+        &self,
+        call: &CallContext,
+        request: v1::GetOutcomeRequest,
+    ) -> Result<v1::GetOutcomeResponse, RequestError> {
+        validate::name("producer_id", &request.producer_id)?;
+        let id = scoped_to_user(user_of(&call.principal), &request.producer_id);
+        let permit = self.executor.read_permit(call.consistency()).await?;
+        let reply = permit.read(move |_, store| Machine::producer_reply(store, &id, request.sequence)).await??;
+        let outcome = match reply {
+            None => None,
+            Some(Reply::Published { results, .. }) => {
+                let results = results.into_iter().map(|result| v1::PublishResult {
+                    original_state: 0,
+                    ..result_of(&self.namespace, "", result, true)
+                });
+                Some(Outcome::Published(v1::PublishResponse { results: results.collect() }))
+            }
+            Some(Reply::Mutated { outcomes, held, has_more, duplicate }) => {
+                let mutated = outcomes.into_iter().map(|outcome| mutated_of(&self.namespace, "", &held, outcome));
+                Some(Outcome::Mutated(v1::MutationResponse { mutated: mutated.collect(), has_more, duplicate }))
+            }
+            Some(Reply::Refused(refusal)) => Some(Outcome::Refusal(refusal.to_string())),
+            Some(_) => return Err(RequestError::UnexpectedReply),
+        };
+        Ok(v1::GetOutcomeResponse { outcome })
     }
 
     #[tracing::instrument(skip_all, fields(namespace = call.caller.namespace()))]

@@ -198,7 +198,12 @@ fn publish_results(
 
 /// Converts a publish result to its API form. If `repeated` is true, the command is a retry, and `result` comes from
 /// the original attempt.
-fn result_of(namespace: &Namespace, routing_key: &str, result: PublishResult, repeated: bool) -> v1::PublishResult {
+pub(super) fn result_of(
+    namespace: &Namespace,
+    routing_key: &str,
+    result: PublishResult,
+    repeated: bool,
+) -> v1::PublishResult {
     match result {
         PublishResult::Stored { sequence } => v1::PublishResult {
             handle: Some(handle_of(namespace, routing_key, sequence)),
