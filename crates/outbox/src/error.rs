@@ -24,8 +24,11 @@ pub enum Error {
     #[error("PostgreSQL did not respond within {0:?}")]
     Timeout(Duration),
     /// The schema has no outbox, or an older one.
-    #[error("schema `{0}` has no current outbox that this role can use; run `dwell outbox init --apply`")]
+    #[error("schema `{0}` has no outbox, or an older one; run `dwell outbox init --apply` as its owner")]
     NotInitialized(String),
+    /// The role may not use the schema.
+    #[error("the role lacks USAGE on schema `{0}`; see \"Grants and ORMs\" in docs/guides/outbox.md")]
+    NoUsage(String),
     /// A later version has upgraded the outbox.
     #[error("the outbox has version {found}, but this relay supports only version {supported}; use a newer `dwell`")]
     NewerSchema {
@@ -69,10 +72,10 @@ pub enum Error {
     Superseded,
     /// The journal no longer shows which rows have been applied.
     #[error(
-        "the journal does not match Dwell's producer `{producer_id}`: the user or namespace has changed, a system was \
-         restored, or rows were edited while they were sent. Reconcile the outbox as in \"After a restore\" in \
-         docs/guides/outbox.md. Then, to send all of its rows, even if some were already applied, run \
-         `DELETE FROM {schema}.outbox_journal`"
+        "the journal does not match Dwell's producer `{producer_id}`. Check that this relay has the same Dwell user and \
+         namespace as the last one. If you are changing them, a system was restored, or rows were edited while they \
+         were sent, follow \"After a restore\" in docs/guides/outbox.md. It ends with \
+         `DELETE FROM {schema}.outbox_journal`, after which all rows are sent, even if some were already applied"
     )]
     Diverged {
         /// The schema of the outbox.

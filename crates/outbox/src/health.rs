@@ -11,7 +11,9 @@ use crate::lease::LEASE_DURATION;
 /// The age of a row from which the relay is behind.
 const LAG_MAX: Duration = Duration::from_secs(60);
 /// The age from which an observation of the outbox proves nothing.
-const OBSERVATION_AGE_MAX: Duration = Duration::from_secs(10);
+const OBSERVATION_AGE_MAX: Duration = Duration::from_secs(5);
+/// The time for which a relay reports after it has last renewed its lease. Dwell must learn why it could not renew it.
+const REPORTING_PERIOD: Duration = LEASE_DURATION.saturating_add(OBSERVATION_AGE_MAX);
 /// The maximum size of the problem in a report.
 const PROBLEM_BYTES_MAX: usize = 1024;
 
@@ -36,8 +38,8 @@ pub(crate) struct Health {
     pub active_at: Option<Instant>,
     pub backlog: Backlog,
     pub observed_at: Option<Instant>,
-    /// The reason why the last report did not reach Dwell.
-    pub report_error: Option<String>,
+    /// The result of the last report or, for a standby, of the last check that it could take over.
+    pub contact: Option<Result<(), String>>,
 }
 
 impl Health {
@@ -52,13 +54,17 @@ impl Health {
     /// Returns a sentence for each thing that needs an operator. A healthy relay has none.
     pub fn problems(&self, now: Instant) -> Vec<String> {
         let mut problems = self.outbox_problems(now);
-        problems.extend(self.report_error.iter().map(|error| format!("The relay cannot report to Dwell: {error}.")));
+        match &self.contact {
+            Some(Ok(())) => {}
+            Some(Err(error)) => problems.push(format!("The relay cannot use Dwell: {error}.")),
+            None => problems.push("The relay has not reached Dwell yet.".to_owned()),
+        }
         problems
     }
 
     /// Returns the report for Dwell, unless another relay may be the active one.
     pub fn report(&self, now: Instant) -> Option<OutboxReport> {
-        self.active_at.filter(|active_at| now - *active_at < LEASE_DURATION)?;
+        self.active_at.filter(|active_at| now - *active_at < REPORTING_PERIOD)?;
         let mut problem = self.outbox_problems(now).join(" ");
         problem.truncate(problem.floor_char_boundary(PROBLEM_BYTES_MAX));
         Some(OutboxReport {
@@ -74,7 +80,7 @@ impl Health {
         let Backlog { lag_seconds, failed_rows, refused } = &self.backlog;
         let mut problems = Vec::new();
         match (&self.state, self.observed_at) {
-            (State::Failing(error), _) => problems.push(format!("The relay has stopped: {error}.")),
+            (State::Failing(error), _) => problems.push(format!("The relay keeps failing: {error}.")),
             (_, None) => problems.push("The relay has not reached PostgreSQL yet.".to_owned()),
             (_, Some(observed_at)) if now - observed_at > OBSERVATION_AGE_MAX => {
                 problems.push(format!("PostgreSQL has not answered for more than {OBSERVATION_AGE_MAX:?}."));
@@ -87,7 +93,7 @@ impl Health {
         }
         if *failed_rows > 0 {
             problems.push(
-                "Rows have failed: see `error` in the table outbox_failed, then run `dwell outbox retry`.".into(),
+                "Rows have failed: see `error` in the table outbox_failed, then run `dwell outbox retry` or delete them.".into(),
             );
         }
         problems
@@ -104,8 +110,14 @@ mod tests {
     use super::*;
 
     fn healthy(now: Instant) -> Health {
-        let name = Some("shop.dwell".into());
-        Health { state: State::Relaying, name, active_at: Some(now), observed_at: Some(now), ..Health::default() }
+        Health {
+            state: State::Relaying,
+            name: Some("shop.dwell".into()),
+            active_at: Some(now),
+            observed_at: Some(now),
+            contact: Some(Ok(())),
+            ..Health::default()
+        }
     }
 
     #[test]
@@ -113,7 +125,7 @@ mod tests {
         let now = Instant::now();
         assert_eq!(healthy(now).problems(now), [""; 0]);
         assert_eq!(healthy(now).problems(now + 2 * OBSERVATION_AGE_MAX).len(), 1);
-        assert_eq!(Health::default().problems(now).len(), 1);
+        assert_eq!(Health::default().problems(now).len(), 2);
         for backlog in [
             Backlog { lag_seconds: 61.0, ..Backlog::default() },
             Backlog { failed_rows: 1, ..Backlog::default() },
@@ -128,6 +140,12 @@ mod tests {
         let now = Instant::now();
         let health = Health { state: State::Failing("é".repeat(PROBLEM_BYTES_MAX)), ..healthy(now) };
         assert!((1..=PROBLEM_BYTES_MAX).contains(&health.report(now).unwrap().problem.len()));
-        assert!(health.report(now + LEASE_DURATION).is_none());
+        assert!(health.report(now + REPORTING_PERIOD).is_none());
+    }
+
+    #[test]
+    fn a_database_that_hangs_is_reported() {
+        let now = Instant::now();
+        assert!(healthy(now).report(now + LEASE_DURATION).unwrap().problem.contains("PostgreSQL"));
     }
 }

@@ -7,10 +7,13 @@ use dwell_client::{Client, OutboxReport};
 use tokio::time::{sleep, timeout};
 
 use crate::backlog::Backlog;
+use crate::batch::Cursor;
+use crate::error::Error;
 use crate::frontier::Frontier;
-use crate::health::describe;
+use crate::health::{State, describe};
+use crate::lease::IS_CURRENT;
 use crate::metrics::Metrics;
-use crate::session::Session;
+use crate::session::{Session, Statement};
 
 /// The interval of observations.
 const OBSERVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,7 +40,7 @@ impl Monitor<'_> {
     pub async fn conclude(&self) {
         self.observe().await;
         if let Some(report) = self.report() {
-            self.send(report).await;
+            self.contact(self.send(report)).await;
         }
     }
 
@@ -53,26 +56,29 @@ impl Monitor<'_> {
         let Ok(backlog) = Backlog::read(self.session, self.frontier).await else { return };
         self.metrics.lag_seconds.set(backlog.lag_seconds as i64);
         let mut health = self.metrics.health.lock();
-        if let Some((id, error)) = backlog.refused.as_ref().filter(|_| backlog.refused != health.backlog.refused) {
-            tracing::warn!(id, %error, "rows are waiting for a permission, a queue or an exchange");
-        }
         health.backlog = backlog;
         health.observed_at = Some(Instant::now());
     }
 
     async fn keep_reporting(&self) -> Infallible {
-        let mut reported = None;
-        let mut reported_at = Instant::now();
+        let mut previous: Option<(Instant, Option<String>)> = None;
         loop {
             sleep(OBSERVE_INTERVAL).await;
-            let Some(report) = self.report() else {
-                self.metrics.health.lock().report_error = None;
+            let report = self.report();
+            let problem = report.as_ref().map(|report| report.problem.clone());
+            let is_new = previous.as_ref().is_none_or(|(_, reported)| *reported != problem);
+            if !is_new && previous.as_ref().is_some_and(|(at, _)| at.elapsed() < REPORT_INTERVAL) {
                 continue;
-            };
-            if reported.as_ref() != Some(&report.problem) || reported_at.elapsed() >= REPORT_INTERVAL {
-                reported = Some(report.problem.clone());
-                reported_at = Instant::now();
-                self.send(report).await;
+            }
+            // The relay logs its own errors.
+            let is_failing = matches!(self.metrics.health.lock().state, State::Failing(_));
+            if let Some(problem) = problem.as_ref().filter(|problem| is_new && !is_failing && !problem.is_empty()) {
+                tracing::warn!(problem, "the relay is unhealthy");
+            }
+            previous = Some((Instant::now(), problem));
+            match report {
+                Some(report) => self.contact(self.send(report)).await,
+                None => self.check_standby().await,
             }
         }
     }
@@ -81,15 +87,40 @@ impl Monitor<'_> {
         self.metrics.health.lock().report(Instant::now())
     }
 
-    async fn send(&self, report: OutboxReport) {
-        let error = match timeout(REPORT_INTERVAL, self.client.report_outbox(report)).await {
-            Ok(result) => result.err().map(|error| describe(&error)),
-            Err(_) => Some(format!("it did not answer within {REPORT_INTERVAL:?}")),
+    async fn send(&self, report: OutboxReport) -> Result<(), Error> {
+        Ok(self.client.report_outbox(report).await?)
+    }
+
+    /// Checks that this relay could take over, which it cannot with another address, user or namespace.
+    async fn check_standby(&self) {
+        let sql = format!("SELECT producer_id, next_sequence FROM outbox_journal WHERE {IS_CURRENT}");
+        let Ok(cursor) = self.session.query_one(Statement::new(sql)).await.and_then(|row| Cursor::decode(&row)) else {
+            return;
+        };
+        let Cursor { producer_id, next_sequence } = cursor;
+        let compare = async {
+            if self.client.producer(&producer_id).await?.next_sequence < next_sequence {
+                return Err(Error::Diverged { schema: self.session.schema.0.clone(), producer_id });
+            }
+            Ok(())
+        };
+        self.contact(compare).await;
+    }
+
+    /// Records the result of a call to Dwell.
+    async fn contact(&self, call: impl Future<Output = Result<(), Error>>) {
+        let result = match timeout(REPORT_INTERVAL, call).await {
+            Ok(Err(Error::Dwell(error))) => Err(describe(&error)),
+            Ok(result) => result.map_err(|error| describe(&error)),
+            Err(_) => Err(format!("it did not answer within {REPORT_INTERVAL:?}")),
         };
         let mut health = self.metrics.health.lock();
-        if let Some(error) = error.as_ref().filter(|_| error != health.report_error) {
-            tracing::warn!(%error, "cannot report to Dwell");
+        let is_logged = health.contact.as_ref() == Some(&result) || matches!(health.state, State::Failing(_));
+        if let Err(error) = &result
+            && !is_logged
+        {
+            tracing::warn!(%error, "cannot use Dwell");
         }
-        health.report_error = error;
+        health.contact = Some(result);
     }
 }

@@ -73,7 +73,7 @@ impl<'a> Sender<'a> {
             if result.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::SequenceGap)) {
                 result = self.client.send_sequenced(producer.clone(), row.to_mutation(batch.clock_offset_ms)).await;
             }
-            let outcome = self.make_final(producer.clone(), result).await?;
+            let outcome = self.make_final(&producer, &[row], result).await?;
             if !matches!(&outcome, SequencedOutcome::Mutated(mutation) if mutation.holding_queue().is_none()) {
                 flow = ControlFlow::Break(());
             }
@@ -96,7 +96,7 @@ impl<'a> Sender<'a> {
                 SequencedRequest::Publish(messages)
             };
             let result = self.client.send_sequenced(producer.clone(), request).await;
-            let outcome = self.make_final(producer.clone(), result).await?;
+            let outcome = self.make_final(&producer, rows, result).await?;
             let is_refused = matches!(outcome, SequencedOutcome::Refused(_));
             self.record(producer, rows, unsent, outcome).await?;
             if is_refused || !self.rejected.is_empty() {
@@ -117,18 +117,30 @@ impl<'a> Sender<'a> {
     /// may have succeeded, for example with other permissions.
     async fn make_final(
         &self,
-        producer: ProducerSequence,
+        producer: &ProducerSequence,
+        rows: &[&Row],
         result: Result<SequencedOutcome, Error>,
     ) -> Result<SequencedOutcome, Error> {
-        match result {
-            Err(error) if Refusal::of(&error).is_some() => {
-                match self.client.send_sequenced(producer, SequencedRequest::Skip).await {
-                    Ok(_) => Ok(SequencedOutcome::Refused(error)),
-                    Err(skip) if skip.reason() == Some(ErrorReason::SequenceReused) => Err(error),
-                    Err(skip) => Err(skip),
-                }
+        let error = match result {
+            Err(error) if Refusal::of(&error).is_some() => error,
+            result => return result,
+        };
+        match self.client.send_sequenced(producer.clone(), SequencedRequest::Skip).await {
+            Ok(_) => return Ok(SequencedOutcome::Refused(error)),
+            Err(skip) if skip.reason() != Some(ErrorReason::SequenceReused) => return Err(skip),
+            // The number belongs to another request, so the journal is wrong.
+            Err(_) if error.reason() == Some(ErrorReason::SequenceReused) => return Err(error),
+            Err(_) => {}
+        }
+        // An earlier attempt got through, as before a permission was revoked.
+        let is_mutation = rows[0].is_mutation();
+        match self.client.applied_outcome(producer).await? {
+            None => Ok(SequencedOutcome::Refused(error)),
+            Some(SequencedOutcome::Published(outcomes)) if !is_mutation && outcomes.len() == rows.len() => {
+                Ok(SequencedOutcome::Published(outcomes))
             }
-            result => result,
+            Some(SequencedOutcome::Mutated(mutation)) if is_mutation => Ok(SequencedOutcome::Mutated(mutation)),
+            Some(_) => Err(error),
         }
     }
 

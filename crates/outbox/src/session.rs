@@ -61,6 +61,11 @@ impl Session {
 
     /// Checks the version of the outbox, and returns a name that other outboxes do not have.
     pub async fn identify(&self) -> Result<String, Error> {
+        // PostgreSQL would skip the schema, as if it were empty.
+        let usage = Statement::new("SELECT has_schema_privilege(to_regnamespace(quote_ident($1))::oid, 'USAGE')");
+        if self.query_one(usage.bind(self.schema.0.clone())).await?.try_get::<_, Option<bool>>(0)? == Some(false) {
+            return Err(Error::NoUsage(self.schema.0.clone()));
+        }
         let sql = "SELECT outbox_version(), current_database()::text, outbox_id()";
         let row = match self.query_one(Statement::new(sql)).await {
             Err(Error::Postgres(error))

@@ -122,7 +122,9 @@ impl Tables<'_> {
             "UPDATE outbox_journal SET revision = DEFAULT, next_sequence = $1, row_ids = NULL WHERE {IS_CURRENT}"
         );
         let advance = Statement::new(advance).bind(results.next_sequence.cast_signed());
-        let mut statements = vec![self.lease.fence(Some(cursor.next_sequence)), advance];
+        // If a crash loses this commit, the batch is repeated without effect. The commit of the next batch saves it.
+        let hurry = Statement::new("SET LOCAL synchronous_commit = off");
+        let mut statements = vec![self.lease.fence(Some(cursor.next_sequence)), hurry, advance];
         statements.extend(is_provisional.then(|| keep_provisional(cursor, results)));
         statements.extend((!results.failed.is_empty()).then(|| set_aside(results)));
         statements.extend((!results.waiting.is_empty()).then(|| mark_waiting(results)));

@@ -8,6 +8,8 @@ use crate::batch::{BATCH_ROWS_MAX, Cause, Wait};
 /// The time after which a destination is tried again. It doubles while the destination accepts nothing.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The longest pause is at least this for each destination, so that many of them cannot keep the relay writing.
+const PAUSE_PER_DESTINATION: Duration = Duration::from_millis(50);
 
 /// The values of the column `waits_for`, each with its next retry.
 pub(crate) struct Waiting(BTreeMap<String, Retry>);
@@ -47,6 +49,7 @@ impl Waiting {
 
     /// Records that a destination did not accept some rows.
     pub fn record(&mut self, destination: &str, wait: &Wait, now: Instant) {
+        let turn = PAUSE_PER_DESTINATION.saturating_mul(self.0.len() as u32);
         let retry = self.0.entry(destination.to_owned()).or_insert(Retry::new(now));
         let was_slowest = retry.pause == PAUSE_MAX;
         let first_id = wait.ids.first().copied();
@@ -57,7 +60,7 @@ impl Waiting {
             retry.pause = PAUSE_MIN;
             retry.rows = retry.rows.div_ceil(4);
         }
-        retry.at = now + retry.pause;
+        retry.at = now + if retry.pause == PAUSE_MAX { turn.max(PAUSE_MAX) } else { retry.pause };
         if let Cause::Full(explanation) = &wait.cause
             && retry.pause == PAUSE_MAX
             && !was_slowest

@@ -221,7 +221,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Check a backup for corruption", "dwell backup verify ./backup"),
     ("Prepare a node of a new cluster from a backup", "dwell backup restore ./backup --config dwell.toml"),
     ("Relay the outbox", "dwell outbox --database-url postgres://relay@localhost/shop"),
-    ("Create the outbox", "dwell outbox init --apply --database-url postgres://relay@localhost/shop"),
+    ("Create the outbox", "dwell outbox init --apply --database-url postgres://owner@localhost/shop"),
     ("Retry the failed rows", "dwell outbox retry --database-url postgres://relay@localhost/shop"),
     ("Save the SQL as a migration", "dwell outbox init > outbox.sql"),
     ("Retire an outbox whose database is gone", "dwell outbox delete shop.dwell-1a2b3c4d"),

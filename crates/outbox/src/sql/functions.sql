@@ -95,7 +95,7 @@ BEGIN
             format('`created_at` must be the time of the insert (got %s)', created_at)
         WHEN delay NOT BETWEEN -horizon AND horizon THEN
             format('`delay` must be at most 3650 days (got %s)', delay)
-        WHEN ttl NOT BETWEEN '1 millisecond' AND horizon THEN
+        WHEN extract(epoch FROM ttl) NOT BETWEEN 0.001 AND extract(epoch FROM horizon) THEN
             format('`ttl` must be 1 millisecond to 3650 days (got %s)', ttl)
         WHEN priority NOT BETWEEN 0 AND 255 THEN
             format('`priority` must be 0 to 255 (got %s)', priority)
@@ -142,42 +142,51 @@ END $$;
 
 -- Returns the rows that would not overtake a waiting row of their destination, message ID or group. The others start to
 -- wait with that row. A publish to an exchange has no queue, and can reach any.
--- With `=` instead of ranges, PostgreSQL could scan all waiting rows by primary key.
+-- Each search starts at the previous row of its kind, so that it does not step over the same deleted rows again.
+-- With `=` instead of `ANY`, PostgreSQL could scan all waiting rows by primary key.
 CREATE OR REPLACE FUNCTION {schema}.outbox_mark_blocked(ids bigint[], OUT unblocked bigint[])
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
+    lowest CONSTANT bigint := -9223372036854775807 - 1;
     this record;
     blocker text;
     predecessor bigint;
 BEGIN
     unblocked := '{}';
     FOR this IN
-        SELECT id, action, queue, left(message_id, 255) AS message_id,
-            CASE WHEN action = 'publish' THEN left(group_key, 255) END AS group_key,
-            CASE WHEN action = 'publish' THEN coalesce('exchange ' || exchange, 'queue ' || queue)
-                ELSE 'recall ' || queue END AS destination
-        FROM {schema}.outbox WHERE id = ANY(ids) ORDER BY id
+        SELECT *,
+            lag(id, 1, lowest) OVER (PARTITION BY destination ORDER BY id) AS previous_for_destination,
+            lag(id, 1, lowest) OVER (PARTITION BY queue, message_id ORDER BY id) AS previous_for_message,
+            lag(id, 1, lowest) OVER (PARTITION BY queue, group_key ORDER BY id) AS previous_in_group
+        FROM (
+            SELECT id, queue, message_id, CASE WHEN action = 'publish' THEN group_key END AS group_key,
+                CASE WHEN action = 'publish' THEN coalesce('exchange ' || exchange, 'queue ' || queue)
+                    ELSE 'recall ' || queue END AS destination
+            FROM {schema}.outbox WHERE id = ANY(ids)
+        ) AS examined
+        ORDER BY id
     LOOP
         predecessor := NULL;
-        SELECT CASE WHEN id < this.id THEN waits_for END INTO blocker FROM {schema}.outbox
-        WHERE waits_for BETWEEN this.destination AND this.destination ORDER BY outbox.waits_for, id LIMIT 1;
+        SELECT waits_for INTO blocker FROM {schema}.outbox
+        WHERE waits_for = ANY(ARRAY[this.destination]) AND id >= this.previous_for_destination AND id < this.id
+        ORDER BY waits_for, id LIMIT 1;
         IF blocker IS NULL AND this.message_id <> '' THEN
             SELECT waits_for, coalesce(follows, id) INTO blocker, predecessor FROM {schema}.outbox
             WHERE waits_for <> '' AND message_id <> '' AND (queue = this.queue) IS NOT FALSE
-                AND left(message_id, 255) >= this.message_id AND (left(message_id, 255), id) < (this.message_id, this.id)
+                AND left(message_id, 255) = ANY(ARRAY[this.message_id]) AND id >= this.previous_for_message AND id < this.id
             ORDER BY left(message_id, 255) DESC, id DESC LIMIT 1;
         END IF;
         IF blocker IS NULL AND this.group_key <> '' AND this.queue IS NULL THEN
             SELECT waits_for, coalesce(follows, id) INTO blocker, predecessor FROM {schema}.outbox
-            WHERE waits_for <> '' AND group_key <> '' AND left(group_key, 255) COLLATE "C" >= this.group_key
-                AND (left(group_key, 255) COLLATE "C", id) < (this.group_key, this.id)
+            WHERE waits_for <> '' AND group_key <> '' AND left(group_key, 255) COLLATE "C" = ANY(ARRAY[this.group_key])
+                AND id >= this.previous_in_group AND id < this.id
             ORDER BY left(group_key, 255) COLLATE "C" DESC, id DESC LIMIT 1;
         ELSIF blocker IS NULL AND this.group_key <> '' THEN
-            SELECT earlier.* INTO blocker, predecessor FROM (VALUES (''), (left(this.queue, 255))) AS queues (name), LATERAL (
+            SELECT earlier.* INTO blocker, predecessor FROM (VALUES (''), (this.queue)) AS queues (name), LATERAL (
                 SELECT waits_for, coalesce(follows, id) FROM {schema}.outbox
-                WHERE waits_for <> '' AND group_key <> '' AND left(coalesce(queue, ''), 255) = name
-                    AND left(group_key, 255) >= this.group_key AND (left(group_key, 255), id) < (this.group_key, this.id)
-                ORDER BY left(group_key, 255) DESC, id DESC LIMIT 1
+                WHERE waits_for <> '' AND group_key <> '' AND left(coalesce(queue, ''), 255) = ANY(ARRAY[name])
+                    AND left(group_key, 255) = this.group_key AND id >= this.previous_in_group AND id < this.id
+                ORDER BY left(coalesce(queue, ''), 255) DESC, id DESC LIMIT 1
             ) AS earlier LIMIT 1;
         END IF;
         IF blocker IS NULL THEN

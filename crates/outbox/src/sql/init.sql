@@ -16,6 +16,7 @@ IF version > {version} THEN
 END IF;
 IF version = {version}
     AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = to_regclass('{schema}.outbox') AND conname = 'outbox_valid')
+    AND to_regprocedure('{schema}.outbox_notify()') IS NULL
     AND to_regclass('{schema}.outbox_failed') IS NOT NULL
     AND to_regclass('{schema}.outbox_missed') IS NOT NULL
     AND to_regclass('{schema}.outbox_provisional') IS NOT NULL

@@ -6,7 +6,12 @@ WITH later AS (
     SELECT earlier.ctid AS location, (array_agg(later.action ORDER BY later.action = 'recall' DESC))[1] AS action
     FROM later, LATERAL (
         SELECT ctid FROM outbox_failed
-        WHERE message_id <> '' AND left(message_id, 255) = later.message_id AND (queue = later.queue) IS NOT FALSE
+        WHERE message_id <> '' AND left(message_id, 255) = later.message_id
+            AND (
+                (queue = later.queue) IS NOT FALSE
+                -- A held message can be rescheduled in its holding queue or in its destination.
+                OR action = 'reschedule' AND later.action = 'reschedule' AND (queue LIKE '%@delayed' OR later.queue LIKE '%@delayed')
+            )
             AND id < later.id AND overtaken_by IS DISTINCT FROM 'recall'
             -- Two plain publishes are two messages, in either order.
             AND NOT (action = 'publish' AND later.action = 'publish' AND coalesce(on_conflict, later.on_conflict) IS NULL)

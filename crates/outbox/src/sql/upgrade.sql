@@ -1,7 +1,11 @@
+-- The first version's `init` adds these even to a newer outbox.
+IF to_regprocedure('{schema}.outbox_notify()') IS NOT NULL OR version = 0 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
+    DROP FUNCTION IF EXISTS {schema}.outbox_notify(), {schema}.outbox_mark_blocked(integer) CASCADE;
+    DROP INDEX IF EXISTS {schema}.outbox_missed_id;
+END IF;
+
 -- The first version had no `outbox_version`.
 IF version = 0 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
-    DROP FUNCTION IF EXISTS {schema}.outbox_notify() CASCADE;
-    DROP FUNCTION IF EXISTS {schema}.outbox_mark_blocked(integer);
     -- A constant default does not rewrite the table.
     ALTER TABLE {schema}.outbox
         ADD transaction_id bigint NOT NULL DEFAULT 0,
@@ -10,11 +14,9 @@ IF version = 0 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
     ALTER TABLE {schema}.outbox ALTER transaction_id SET DEFAULT pg_current_xact_id()::text::bigint;
 
     ALTER TABLE {schema}.outbox_failed ADD overtaken_by text, ADD PRIMARY KEY (id, failed_at);
-    -- A recall that followed one of these rows has left no trace.
-    UPDATE {schema}.outbox_failed SET overtaken_by = 'unknown'
-    WHERE action <> 'recall' AND message_id <> '' AND failed_at < now() - interval '1 day';
+    -- The rows that followed these have left no trace.
+    UPDATE {schema}.outbox_failed SET overtaken_by = 'unknown' WHERE message_id <> '';
 
-    DROP INDEX IF EXISTS {schema}.outbox_missed_id;
     ALTER TABLE {schema}.outbox_missed ADD PRIMARY KEY (id, missed_at);
 
     ALTER TABLE {schema}.outbox_journal

@@ -77,7 +77,7 @@ impl fmt::Display for Requirement<'_> {
         match self {
             Requirement::User => write!(formatter, "a login"),
             Requirement::Admitted => write!(formatter, "any permission"),
-            Requirement::AnyChange => write!(formatter, "any permission other than view and browse"),
+            Requirement::AnyChange => write!(formatter, "a configure, write, read or recall permission"),
             Requirement::Administrator | Requirement::Membership => write!(formatter, "the administrator role"),
             Requirement::Backup => write!(formatter, "the backup role or the administrator role"),
             Requirement::Configure(name) | Requirement::DeclareReplyQueue(name) => {

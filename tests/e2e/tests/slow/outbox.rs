@@ -74,18 +74,18 @@ async fn a_batch_is_not_repeated_on_a_new_leader() {
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn a_change_of_permissions_neither_repeats_a_row_nor_sets_an_applied_one_aside() {
     let mut fixture = Fixture::start_with_users().await;
-    fixture.allow("q", "").await;
-    fixture.sql(&insert("q", "publish a"));
+    fixture.client.declare_queue("other", QueueSettings::default()).await.unwrap();
+    fixture.allow("q", "q").await;
+    fixture.sql(&insert("q", "publish a, publish b, recall b, recall unknown"));
     fixture.relay_held_at(FINISH).await.process.kill().await.unwrap();
     fixture.release(false).await;
-    fixture.allow("other", "").await;
-    let error = fixture.run(&["--until-empty"]).await.unwrap_err();
-    assert!(error.contains("lacks"), "{error}");
 
-    fixture.allow("q", "").await;
-    fixture.sql(&insert("q", "publish b"));
+    fixture.allow("other", "").await;
+    fixture.sql(&insert("other", "publish c"));
     fixture.drain().await;
-    assert_eq!(fixture.ids("q").await, ["a", "b"]);
+    assert_eq!(fixture.ids("q").await, ["a"]);
+    assert_eq!(fixture.ids("other").await, ["c"]);
+    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_missed"), ["unknown"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

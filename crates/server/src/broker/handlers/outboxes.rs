@@ -101,8 +101,8 @@ impl OutboxesHandler {
 fn absence_warning(silence_ms: u64, delete_command: &str, problem: &str) -> String {
     let silence = format_duration(silence_ms);
     let warning = format!(
-        "no relay has reported for {silence}. Start `dwell outbox`, or run `{delete_command}` if the outbox is no \
-         longer in use"
+        "no relay has reported for {silence}. Start `dwell outbox` or read its log. If the outbox is no longer in \
+         use, or has another user now, run `{delete_command}`"
     );
     if problem.is_empty() { warning } else { format!("{warning}. The last report was: {problem}") }
 }

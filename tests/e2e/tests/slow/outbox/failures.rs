@@ -29,6 +29,7 @@ async fn the_insert_refuses_what_dwell_could_never_apply() {
         ("queue, delay", "'q', '121 months'", "`delay`"),
         ("queue, created_at", "'q', '-infinity'", "`created_at`"),
         ("queue, ttl", "'q', '0'", "`ttl`"),
+        ("queue, ttl", "'q', '10 years'", "`ttl`"),
         ("queue, priority", "'q', -1", "`priority`"),
         ("queue, on_conflict", "'q', 'merge'", "(got 'merge')"),
         ("queue, on_conflict", "'q', 'keep'", "needs `message_id`"),
@@ -198,6 +199,23 @@ async fn a_retry_undoes_no_later_row() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_retry_does_not_undo_a_later_reschedule_in_the_holding_queue() {
+    let mut fixture = Fixture::start().await;
+    fixture.client.declare_exchange("later", ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
+    fixture.client.declare_queue("audit", QueueSettings::default()).await.unwrap();
+    for queue in ["q", "audit"] {
+        fixture.client.bind(Binding::to_queue("later", queue)).await.unwrap();
+    }
+    fixture.sql("INSERT INTO dwell.outbox (exchange, delay, message_id) VALUES ('later', '1 day', 'held')");
+    fixture.sql(&insert("q", "reschedule held"));
+    fixture.sql(&insert("later@delayed", "reschedule held"));
+    fixture.drain_despite_failures().await;
+    fixture.sql("UPDATE dwell.outbox_failed SET queue = 'later@delayed'");
+    assert!(fixture.run(&["retry"]).await.unwrap_err().contains("overtaken_by"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn a_run_until_empty_ends_although_rows_keep_arriving() {
     let mut fixture = Fixture::start().await;
     fixture.sql(&format!(
@@ -208,4 +226,20 @@ async fn a_run_until_empty_ends_although_rows_keep_arriving() {
     fixture.sql(&insert("q", "publish first"));
     fixture.drain().await;
     assert_eq!(fixture.ids("q").await, ["first"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_relay_that_could_not_work_says_why() {
+    let mut fixture = Fixture::start_with_users().await;
+    fixture.allow("q", "q").await;
+    fixture.sql("CREATE ROLE visitor LOGIN PASSWORD 'visitor'");
+    fixture.relay_at(&fixture.postgres.url_as("visitor", "visitor")).until_health(503, "lacks USAGE").await;
+
+    let active = fixture.relay();
+    fixture.sql(&insert("q", "publish a"));
+    fixture.until_count("dwell.outbox", 0).await;
+    fixture.environment[0] = ("DWELL_USER", "admin");
+    fixture.relay().until_health(503, "the same Dwell user").await;
+    active.until_health(200, "ok").await;
 }

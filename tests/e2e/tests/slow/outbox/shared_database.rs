@@ -1,5 +1,6 @@
 //! The outbox beside an application, with its pooler, its replication, its long transactions and its migrations.
 
+use dwell_client::QueueSettings;
 use dwell_test_postgres::{PgBouncer, Postgres};
 
 use super::fixture::{Fixture, insert, insert_large};
@@ -103,6 +104,24 @@ async fn a_poll_does_not_step_over_the_rows_that_an_old_transaction_keeps() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn waiting_rows_drain_in_linear_time_beside_an_old_transaction() {
+    const ROWS: usize = 4000;
+    let mut fixture = Fixture::start().await;
+    let mut dump = fixture.postgres.session().unwrap();
+    dump.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").unwrap();
+    fixture.sql(&format!(
+        "INSERT INTO dwell.outbox (queue, group_key, message_id, delay)
+        SELECT 'new', 'g', 'same', '1 day' FROM generate_series(1, {ROWS})"
+    ));
+    fixture.run(&["--until-empty"]).await.unwrap_err();
+    fixture.client.declare_queue("new", QueueSettings::default()).await.unwrap();
+    fixture.drain().await;
+    let read = fixture.entries_read().await;
+    assert!(read < ROWS * ROWS / 20, "{read} entries were read");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn init_neither_locks_nor_changes_a_current_outbox() {
     let mut fixture = Fixture::start().await;
     let tables =
@@ -116,7 +135,10 @@ async fn init_neither_locks_nor_changes_a_current_outbox() {
     holder.run("COMMIT").unwrap();
 
     let complete = fixture.sql(DEFINITION);
-    for damage in ["DROP TABLE dwell.outbox_missed", "ALTER TABLE dwell.outbox DROP CONSTRAINT outbox_valid"] {
+    let older_init = include_str!("version_1.sql");
+    for damage in
+        ["DROP TABLE dwell.outbox_missed", "ALTER TABLE dwell.outbox DROP CONSTRAINT outbox_valid", older_init]
+    {
         fixture.sql(damage);
         fixture.run(&["init", "--apply"]).await.unwrap();
         assert_eq!(fixture.sql(DEFINITION), complete);
@@ -132,6 +154,8 @@ async fn init_upgrades_the_first_version_with_its_rows() {
     fixture.sql(&insert("q", "publish sent, cancel invalid, publish unsent"));
     fixture.sql(
         "INSERT INTO dwell.outbox_journal (row_ids, request_rows, clock_offset_ms) VALUES ('{1}', 1000, 0);
+        INSERT INTO dwell.outbox_failed (id, created_at, action, queue, message_id, waits_for, error)
+        VALUES (0, now(), 'recall', 'q', 'earlier', '', 'forbidden');
         CREATE PUBLICATION everything FOR ALL TABLES",
     );
     assert!(fixture.run(&["--until-empty"]).await.unwrap_err().contains("dwell outbox init --apply"));
@@ -145,6 +169,7 @@ async fn init_upgrades_the_first_version_with_its_rows() {
     fixture.drain().await;
     assert_eq!(fixture.ids("q").await, ["open", "sent", "unsent"]);
     assert!(fixture.run(&["retry"]).await.is_err());
+    assert_eq!(fixture.sql("SELECT overtaken_by FROM dwell.outbox_failed WHERE id = 0"), ["unknown"]);
     assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%cancel%'"), ["invalid"]);
 }
 

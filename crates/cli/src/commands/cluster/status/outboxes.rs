@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_client::{Client, Error};
+use dwell_client::{Client, Error, Outbox};
 use futures::{StreamExt as _, stream};
 
 /// The number of namespaces that are read at a time.
@@ -33,7 +33,11 @@ async fn warnings_in(client: Client) -> Vec<String> {
         Err(error) => return vec![format!("cannot check the outboxes of namespace `{namespace}`: {error}")],
     };
     let unhealthy = outboxes.iter().filter(|outbox| !outbox.warning.is_empty());
-    unhealthy.map(|outbox| format!("outbox `{}` in namespace `{namespace}`: {}", outbox.name, outbox.warning)).collect()
+    let describe = |outbox: &Outbox| {
+        let user = if outbox.user.is_empty() { String::new() } else { format!(" of user `{}`", outbox.user) };
+        format!("outbox `{}`{user} in namespace `{namespace}`: {}", outbox.name, outbox.warning)
+    };
+    unhealthy.map(describe).collect()
 }
 
 /// Waits for a list, which is empty if the user may not see it.
