@@ -162,7 +162,11 @@ async fn the_server_generates_a_secret_once_and_only_the_pusher_gets_the_credent
         let next = started(&mut tasks).await;
         assert_eq!((response.push_secret.is_empty(), next.secrets.is_empty()), (unsigned, unsigned));
         assert_eq!(next.settings, v1::PushSettings { unsigned, ..task.settings.clone() });
+        assert_eq!(response.warnings, [""; 0]);
     }
+    let forgetful = send_back(v1::PushSettings { headers: Default::default(), ..shown });
+    let warnings = client.queues.update_queue(forgetful).await.unwrap().into_inner().warnings;
+    assert!(warnings[0].ends_with("omits them: authorization"), "{warnings:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -106,10 +106,11 @@ impl QueuesHandler {
         let push_warning = self.check_push(call, &command.queue, &command.settings).await?;
         let offered = offer_secret(&mut command.settings);
         let queue = command.queue.clone();
+        let removal_warning = self.removal_warning(&command).await?;
         self.executor.execute(call.own(Command::UpdateQueue(command))).await?;
         let push_secret = self.adopted_secret(&queue, offered).await?;
         let mut warnings = self.queue_warnings(queue).await?;
-        warnings.extend(push_warning);
+        warnings.extend(push_warning.into_iter().chain(removal_warning));
         Ok(v1::UpdateQueueResponse { warnings, push_secret })
     }
 
@@ -194,6 +195,18 @@ impl QueuesHandler {
         // This node has applied the command, so its state is recent enough.
         let read = self.executor.group().read(Consistency::Stale, move |machine| machine.signs_with(&queue, &secret));
         Ok(if read.await? { text } else { String::new() })
+    }
+
+    /// Names the push headers that an update omits. Their values cannot be read back, so a mistake is hard to notice.
+    async fn removal_warning(&self, update: &UpdateQueue) -> Result<Option<String>, RequestError> {
+        let Some(requested) = &update.settings.push else { return Ok(None) };
+        let queue = update.queue.clone();
+        let read = self.executor.group().read(Consistency::Stale, move |machine| machine.queue(&queue)?.settings.push);
+        let mut removed = read.await?.map(|current| current.headers).unwrap_or_default();
+        removed.retain(|name| !requested.headers.contains(name));
+        Ok((!removed.is_empty()).then(|| {
+            format!("requests no longer have these headers, because `push.headers` omits them: {}", removed.join(", "))
+        }))
     }
 
     /// Restarts a queue's idle timer. A queue with a session needs no log entry, because closing the session restarts

@@ -90,6 +90,8 @@ class Queue(Inventory):
     async def update(self, **settings: Unpack[QueueSettings]) -> None:
         """Updates the given settings. None resets a setting to its default.
 
+        `push` is replaced as a whole. To keep a write-only header, give it an empty value.
+
         Raises `NotFound` if the queue does not exist, and `FailedPrecondition` if a setting is immutable.
         """
         fields, names = queue_settings(settings)
