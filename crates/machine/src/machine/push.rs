@@ -18,6 +18,8 @@ pub struct PushQueue {
     pub suspension: Option<Suspension>,
     /// The end of the last [pause](crate::HoldPush), or 0. A new pause is not announced as a change.
     pub held_until_ms: u64,
+    /// The number of times that cluster time has been set. The end of a pause is valid only for one such number.
+    pub time_changes: u64,
     /// The signing secrets, newest first.
     pub secrets: Vec<PushSecret>,
     /// The query and the header values that `settings` omits.
@@ -61,6 +63,7 @@ impl Machine {
             owner: record.owner(),
             suspension: Suspension::from_stored(record.suspension),
             held_until_ms: record.held_until_ms,
+            time_changes: self.state.clock.changes(),
             secrets: record.secrets.clone(),
             credentials: record.credentials.clone().unwrap_or_default(),
         })

@@ -436,6 +436,24 @@ fn a_hold_belongs_to_its_url_and_is_limited_by_the_current_maximum() {
 }
 
 #[test]
+fn a_hold_keeps_its_remaining_time_when_cluster_time_is_set_back() {
+    let push = PushSettings { url: "u".into(), retry_after_max_ms: 9000, ..Default::default() };
+    let mut node = Node::new(QueueSettings { push: Some(Box::new(push)), ..Default::default() });
+    node.run_until(100_000);
+    let queue_id = node.machine.push_queues()[0].id;
+    node.apply(Command::HoldPush(HoldPush { queue_id, url: "u".into(), delay_ms: 5000, credentials: None }));
+    let expected_now_ms = node.machine.now_ms();
+    node.apply(Command::SetClusterTime(dwell_machine::SetClusterTime {
+        at_ms: 10,
+        expected_now_ms,
+        expected_epoch: 0,
+    }));
+    node.reopen();
+    let queue = node.machine.push_queues().remove(0);
+    assert_eq!((queue.held_until_ms, queue.time_changes), (5010, 1));
+}
+
+#[test]
 fn push_queues_are_limited_per_user_and_per_namespace() {
     let (mut node, settings) = (Node::plain(), pushing("u", None, false));
     let create = |number: u32| {

@@ -8,15 +8,16 @@ use tokio::sync::watch;
 pub struct Hold {
     /// The URL with its query.
     url: String,
+    time_changes: u64,
     /// The end of the pause, in cluster time. The queue's pushers share it, and each change is replicated.
     pub until_ms: watch::Sender<u64>,
 }
 
 impl Hold {
-    /// Continues the hold of the queue's `previous` pusher if the URL is the same, and otherwise the replicated one.
+    /// Continues the hold of the queue's `previous` pusher, or the replicated one if the URL or the time has been set.
     pub fn new(group: &Group, queue: &PushQueue, previous: Option<Hold>) -> Hold {
         let url = queue.url();
-        if let Some(hold) = previous.filter(|hold| hold.url == url) {
+        if let Some(hold) = previous.filter(|hold| hold.url == url && hold.time_changes == queue.time_changes) {
             let latest_ms = group.clock.now_ms().saturating_add(queue.settings.retry_after_max_ms);
             // The state machine has applied the same limit, so there is nothing to replicate.
             hold.until_ms.send_if_modified(|until_ms| {
@@ -29,7 +30,7 @@ impl Hold {
         let credentials = EndpointCredentials { query: queue.credentials.query.clone(), ..Default::default() }.if_any();
         let command = HoldPush { queue_id: queue.id, url: queue.settings.url.clone(), delay_ms: 0, credentials };
         group.spawn(replicate(group.clone(), command, changes));
-        Hold { url, until_ms }
+        Hold { url, time_changes: queue.time_changes, until_ms }
     }
 }
 

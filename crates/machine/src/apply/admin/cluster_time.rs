@@ -6,6 +6,7 @@
 
 use crate::apply::error::ApplyResult;
 use crate::apply::step::{Step, System};
+use crate::apply::topology::push;
 use crate::command::SetClusterTime;
 use crate::effect::Effect;
 use crate::limits::{DEDUPE_WINDOW_MS_MAX, REPLAN_STEP_MAX, SCHEDULE_KEPT_MS, SET_TIME_MS_MAX, SET_TIME_TOLERANCE_MS};
@@ -85,6 +86,7 @@ fn change(step: &mut Step<'_, impl Store>, system: &mut System<'_>, after_ms: u6
     if after_ms < before_ms {
         step.clock.replan_from((!step.schedules.by_id().is_empty()).then_some(1));
         step.timers.rewind(after_ms);
+        push::rewind_holds(step, before_ms - after_ms);
         // Otherwise, expired console sessions would become valid again.
         if !system.console_sessions.end(step.store, |_| true).is_empty() {
             step.emit(Effect::UsersChanged);

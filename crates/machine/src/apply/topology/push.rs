@@ -151,6 +151,17 @@ pub fn set_suspension(step: &mut Step<'_, impl Store>, id: u64, suspension: Opti
     step.emit(Effect::PushChanged { queue: id });
 }
 
+/// Keeps the remaining time of each pause when cluster time is set back, so that none starts again.
+pub fn rewind_holds(step: &mut Step<'_, impl Store>, by_ms: u64) {
+    for id in step.queues.pushed().clone() {
+        let Some(mut record) = step.queues[id].push_record().cloned() else { continue };
+        record.held_until_ms = record.held_until_ms.saturating_sub(by_ms);
+        step.queues.set_push_record(step.quotas, id, Some(record));
+        // The pusher may have a pause that is not replicated yet.
+        step.emit(Effect::PushChanged { queue: id });
+    }
+}
+
 /// Records a pause. The pusher that reports it already observes it, so this causes no [`Effect::PushChanged`].
 pub fn hold(step: &mut Step<'_, impl Store>, command: &HoldPush) -> Reply {
     let id = command.queue_id;
