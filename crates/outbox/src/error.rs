@@ -68,7 +68,7 @@ pub enum Error {
     #[error("Dwell's leader does not know the cluster time; check `dwell status`")]
     NoClusterTime,
     /// The journal is no longer as this relay left it.
-    #[error("another relay or an operator changed the journal")]
+    #[error("another relay, an operator or a crash of PostgreSQL changed the journal")]
     Superseded,
     /// The journal no longer shows which rows have been applied.
     #[error(

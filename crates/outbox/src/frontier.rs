@@ -37,6 +37,11 @@ struct Position {
 }
 
 impl Frontier {
+    /// Makes the next poll scan from the start.
+    pub async fn reset(&self) {
+        *self.0.lock().await = None;
+    }
+
     /// Returns up to `rows_max` rows. No committed row that precedes one of them is left out.
     pub async fn poll(&self, session: &Session, rows_max: usize) -> Result<Ready, Error> {
         let mut position = self.0.lock().await;

@@ -1,4 +1,4 @@
-//! What a relay knows about itself, for its log, its health check and `dwell status`.
+//! A relay's view of its own health, for its log, its health check and `dwell status`.
 
 use std::iter::successors;
 use std::time::{Duration, Instant};
@@ -16,6 +16,8 @@ const OBSERVATION_AGE_MAX: Duration = Duration::from_secs(5);
 const REPORTING_PERIOD: Duration = LEASE_DURATION.saturating_add(OBSERVATION_AGE_MAX);
 /// The maximum size of the problem in a report.
 const PROBLEM_BYTES_MAX: usize = 1024;
+const ROWS_FAILED: &str =
+    "Rows have failed: see `error` in the table outbox_failed, then run `dwell outbox retry` or delete them.";
 
 /// The activity of a relay.
 #[derive(Debug, Default, PartialEq)]
@@ -92,9 +94,7 @@ impl Health {
             problems.push(format!("The relay is behind: a row has waited for more than {LAG_MAX:?}."));
         }
         if *failed_rows > 0 {
-            problems.push(
-                "Rows have failed: see `error` in the table outbox_failed, then run `dwell outbox retry` or delete them.".into(),
-            );
+            problems.push(ROWS_FAILED.to_owned());
         }
         problems
     }

@@ -17,9 +17,9 @@
 //! Rows commit out of order, so each batch starts at the lowest visible ID. A recall can even commit before its publish.
 //! It then misses, is kept, and returns to the outbox when the publish has been applied.
 //!
-//! A row for a full, missing or forbidden destination is marked in the column `waits_for`, as are the rows that must not overtake it. Batches
-//! skip marked rows by index, so their number does not matter. A row that only keeps its order is unmarked as soon as
-//! the row that it `follows` is removed, even if the destination is full again.
+//! A row for a full, missing or forbidden destination is marked in the column `waits_for`, as are the rows that must
+//! not overtake it. Batches skip marked rows by index, so their number does not matter. A row that only keeps its order
+//! is unmarked as soon as the row that it `follows` is removed, even if the destination is full again.
 
 mod connect_error;
 mod error;

@@ -50,7 +50,10 @@ impl Tenure<'_> {
 
     async fn relay(&self, goal: Option<&Goal>) -> Result<(), Error> {
         let tables = &self.tables;
-        let mut cursor = self.recover().await?;
+        let (cursor, unfinished) = tables.journal().await?;
+        let mut cursor = self.recover(cursor, unfinished).await?;
+        // The previous tenure may have ended because PostgreSQL lost transactions.
+        tables.frontier.reset().await;
         self.metrics.active.set(1);
         let mut planner = Planner::new(tables.waiting_destinations().await?);
         let mut checked_at = Instant::now();
@@ -58,9 +61,12 @@ impl Tenure<'_> {
         let mut prune_at = Instant::now();
         loop {
             if checked_at.elapsed() >= RESTORE_CHECK_INTERVAL {
-                if self.recover().await? != cursor {
+                // If a crash has undone the end of a batch, the planner is out of date.
+                let (stored, unfinished) = tables.journal().await?;
+                if stored != cursor || unfinished.is_some() {
                     return Err(Error::Superseded);
                 }
+                self.recover(stored, None).await?;
                 checked_at = Instant::now();
             }
             if prune_at <= Instant::now() && !tables.prune_missed().await? {
@@ -94,8 +100,7 @@ impl Tenure<'_> {
 
     /// Checks that Dwell's producer is where the journal expects it, completes an interrupted batch, and releases
     /// provisional rows.
-    async fn recover(&self) -> Result<Cursor, Error> {
-        let (mut cursor, batch) = self.tables.journal().await?;
+    async fn recover(&self, mut cursor: Cursor, batch: Option<Batch>) -> Result<Cursor, Error> {
         let requests = batch.as_ref().map_or(0, |batch| batch.requests().count);
         let expected = cursor.next_sequence..=cursor.next_sequence + requests as u64;
         if !expected.contains(&self.client.producer(&cursor.producer_id).await?.next_sequence) {

@@ -2,7 +2,9 @@ CREATE OR REPLACE FUNCTION {schema}.outbox_version() RETURNS integer LANGUAGE sq
 
 -- The ID tells the outboxes of several servers apart in `dwell status`.
 IF to_regprocedure('{schema}.outbox_id()') IS NULL THEN
-    EXECUTE format('CREATE FUNCTION {schema}.outbox_id() RETURNS text LANGUAGE sql RETURN %L', left(gen_random_uuid()::text, 8));
+    EXECUTE format(
+        'CREATE FUNCTION {schema}.outbox_id() RETURNS text LANGUAGE sql RETURN %L', left(gen_random_uuid()::text, 8)
+    );
 END IF;
 
 -- Returns the reason why headers are invalid, or NULL. The message is due `wait_ms` after `created_ms`.
@@ -25,6 +27,9 @@ BEGIN
         IF starts_with(name, 'x-dwell-') AND header.key NOT IN ({known_headers}) THEN
             RETURN format('the header `%s` is unknown; the prefix x-dwell- is reserved', header.key);
         END IF;
+        IF starts_with(name, 'dwell-push-') AND header.key COLLATE "C" !~ '^dwell-push-(path|queue|header-.+)$' THEN
+            RETURN format('the header `%s` is unknown; the prefix dwell-push- is reserved', header.key);
+        END IF;
         CONTINUE WHEN name NOT IN ({delay_headers}, {due_time_headers}) OR header.value = '';
         -- A value that is not a number could mean any time.
         number := CASE WHEN header.value ~ '^[+-]?([0-9]{1,99}([.][0-9]{0,99})?|[.][0-9]{1,99})([eE][+-]?[0-9]{1,2})?$'
@@ -36,7 +41,8 @@ BEGIN
         IF number > wait_ms THEN
             RETURN format(
                 'the header `%s` (got %L) asks for a longer wait than the %s ms from the row''s `created_at` to its due '
-                'time; set a `delay` that is long enough, or remove the header', header.key, left(header.value, 64), floor(wait_ms)
+                'time; set a `delay` that is long enough, or remove the header',
+                header.key, left(header.value, 64), floor(wait_ms)
             );
         END IF;
     END LOOP;
@@ -60,7 +66,8 @@ BEGIN
     IF getdatabaseencoding() <> 'UTF8' THEN
         BEGIN
             PERFORM convert_to(concat_ws(
-                ' ', action, queue, message_id, exchange, routing_key, headers, content_type, group_key, dedupe_id, on_conflict
+                ' ', action, queue, message_id, exchange, routing_key, headers, content_type, group_key, dedupe_id,
+                on_conflict
             ), 'UTF8');
         EXCEPTION WHEN character_not_in_repertoire OR untranslatable_character THEN
             RETURN 'all text must be convertible to UTF-8: ' || SQLERRM;

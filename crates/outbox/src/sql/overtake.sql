@@ -10,7 +10,8 @@ WITH later AS (
             AND (
                 (queue = later.queue) IS NOT FALSE
                 -- A held message can be rescheduled in its holding queue or in its destination.
-                OR action = 'reschedule' AND later.action = 'reschedule' AND (queue LIKE '%@delayed' OR later.queue LIKE '%@delayed')
+                OR action = 'reschedule' AND later.action = 'reschedule'
+                    AND (queue LIKE '%@delayed' OR later.queue LIKE '%@delayed')
             )
             AND id < later.id AND overtaken_by IS DISTINCT FROM 'recall'
             -- Two plain publishes are two messages, in either order.

@@ -1,6 +1,13 @@
 -- Returns the first $4 rows that do not wait, the age of the first in seconds, and the next values for $1 to $3.
 -- $3 has the blocks of 256 IDs that can have such a row in the snapshot $2, which the server started at $1 has taken.
-WITH committed AS (
+WITH server AS (
+    -- After a crash, transaction IDs can be used again. Only the statistics show a crash that the postmaster survives,
+    -- and before version 15, they are too slow to read.
+    SELECT concat_ws(' ', date_part('epoch', pg_postmaster_start_time()), CASE
+        WHEN current_setting('server_version_num')::integer >= 150000
+        THEN date_part('epoch', pg_stat_get_bgwriter_stat_reset_time())
+    END) AS started
+), committed AS (
     SELECT id FROM outbox WHERE transaction_id = ANY(ARRAY(
         SELECT running::text::bigint FROM pg_snapshot_xip($2::pg_snapshot) AS running
         WHERE pg_visible_in_snapshot(running, pg_current_snapshot())
@@ -11,8 +18,7 @@ WITH committed AS (
         AND transaction_id < (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint)
 ), frontier AS MATERIALIZED (
     SELECT CASE
-        -- After a crash or a failover, transaction IDs can be used again.
-        WHEN $1 = date_part('epoch', pg_postmaster_start_time())::text
+        WHEN $1 = (TABLE server)
             AND pg_snapshot_xmax($2::pg_snapshot) <= pg_snapshot_xmax(pg_current_snapshot())
         THEN $3::int8multirange + coalesce((
             SELECT range_agg(int8range(block, block + 1)) FROM (SELECT DISTINCT id >> 8 FROM committed) AS new (block)
@@ -32,7 +38,7 @@ WITH committed AS (
 )
 SELECT ids,
     (SELECT date_part('epoch', clock_timestamp() - created_at) FROM outbox WHERE id = ids[1]) AS age,
-    date_part('epoch', pg_postmaster_start_time())::text AS server,
+    (TABLE server) AS server,
     pg_current_snapshot()::text AS snapshot,
     CASE WHEN ids = '{}' THEN '{}' ELSE blocks * int8multirange(int8range(ids[1] >> 8, NULL)) END::text AS blocks
 FROM frontier, ready

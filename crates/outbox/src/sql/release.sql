@@ -2,7 +2,8 @@
 -- lost the later rows, which return to the outbox. The others stay while it is paused ($3).
 WITH released AS (
     DELETE FROM outbox_provisional WHERE id = ANY(ARRAY(
-        SELECT id FROM outbox_provisional WHERE producer_id = $1 AND next_sequence > CASE WHEN $3 THEN $2 ELSE 0 END LIMIT 8000
+        SELECT id FROM outbox_provisional
+        WHERE producer_id = $1 AND next_sequence > CASE WHEN $3 THEN $2 ELSE 0 END LIMIT 8000
     ))
     RETURNING *
 ), lost AS (

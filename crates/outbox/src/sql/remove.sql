@@ -10,7 +10,8 @@ WITH applied AS (
 ), awaiting AS (
     -- A missed row is repeated after a publish that was inserted before it, unless that would also affect a later one,
     -- or undo a later reschedule.
-    SELECT earlier.ctid AS location, bool_and(applied.id < earlier.id AND applied.created_at <= earlier.created_at) AS repeats
+    SELECT earlier.ctid AS location,
+        bool_and(applied.id < earlier.id AND applied.created_at <= earlier.created_at) AS repeats
     FROM applied, LATERAL (
         SELECT ctid, id, created_at FROM outbox_missed
         WHERE awaits_publish AND message_id = applied.message_id AND queue = coalesce(applied.queue, queue)

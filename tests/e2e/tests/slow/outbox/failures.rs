@@ -41,6 +41,7 @@ async fn the_insert_refuses_what_dwell_could_never_apply() {
         ("queue, headers", &format!("'q', {many_headers}"), "256 entries"),
         ("queue, headers", "'q', jsonb_build_object('a', repeat('x', 65536))", "65536 bytes"),
         ("queue, headers", r#"'q', '{"x-dwell-dealy": 1}'"#, "unknown"),
+        ("queue, headers", r#"'q', '{"Dwell-Push-Path": "a"}'"#, "unknown"),
         ("queue, headers", r#"'q', '{"x-delay": 1}'"#, "longer wait"),
         ("queue, headers, delay", r#"'q', '{"X_Delay": 1001}', '1s'"#, "longer wait"),
         ("queue, headers, delay", r#"'q', '{"x-delay": "soon"}', '1 day'"#, "longer wait"),

@@ -122,6 +122,30 @@ async fn waiting_rows_drain_in_linear_time_beside_an_old_transaction() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_relay_starts_afresh_after_a_crash_that_a_pooler_hides() {
+    let mut fixture = Fixture::start().await;
+    let relay = fixture.relay();
+    let due_at = fixture.sql("SELECT now() + interval '1 day'").remove(0);
+    let insert_unnoticed = |id: u32| {
+        format!(
+            "INSERT INTO dwell.outbox (id, queue, message_id, due_at, transaction_id) VALUES ({id}, 'q', {id}, '{due_at}', 0)"
+        )
+    };
+    fixture.sql(&format!("INSERT INTO dwell.outbox (id, queue, message_id, due_at) VALUES (1, 'q', 1, '{due_at}')"));
+    relay.until_metric("dwell_outbox_rows_total{outcome=\"applied\"}", 1).await;
+    // The end of the batch is lost, and the next transaction gets an ID that the relay has already seen.
+    fixture.sql(&format!(
+        "BEGIN; UPDATE dwell.outbox_journal SET next_sequence = 1, row_ids = '{{1}}'; {}; {}; COMMIT",
+        insert_unnoticed(1),
+        insert_unnoticed(1000),
+    ));
+    relay.until_metric("dwell_outbox_errors_total", 1).await;
+    fixture.until_count("dwell.outbox", 0).await;
+    assert_eq!(fixture.ids("q").await, ["1", "1000"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn init_neither_locks_nor_changes_a_current_outbox() {
     let mut fixture = Fixture::start().await;
     let tables =
