@@ -3,11 +3,13 @@
 mod encoding;
 
 mod token_bucket;
+mod count_page;
 
 mod group;
 mod history;
 mod failure;
 mod message;
+mod message_id;
 mod lease;
 mod garbage;
 mod schedule;
@@ -31,10 +33,12 @@ pub use policy::*;
 pub use queue::*;
 pub use session::*;
 
+pub(crate) use count_page::CountPageRecord;
 pub(crate) use encoding::*;
 pub(crate) use garbage::*;
 pub(crate) use group::*;
 pub(crate) use lease::*;
+pub(crate) use message_id::{IdDigest, IdRecord};
 pub(crate) use push::*;
 pub use schedule::*;
 pub use time_zones::*;

@@ -53,7 +53,7 @@ pub(crate) use clock::Clock;
 pub(crate) use console_sessions::ConsoleSessions;
 pub(crate) use consumer::{Availability, Consumer};
 pub(crate) use consumers::{ConsumerHandler, Consumers};
-pub(crate) use contents::{Contents, Entry, IdPage, IndexRow, scan_index};
+pub(crate) use contents::{Contents, Entry, Hints, IdPage, IndexRow, scan_index};
 pub(crate) use due_index::{DueIndex, Resolution, due_before};
 pub(crate) use due_scan::scan_due;
 pub(crate) use filter_scan::{FilterScan, Visit};

@@ -14,6 +14,7 @@ mod group_order;
 mod growth;
 mod held;
 mod history;
+mod id_lookups;
 mod isolation;
 mod outcomes;
 mod pause;

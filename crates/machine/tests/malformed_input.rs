@@ -263,15 +263,16 @@ fn cluster_time_can_be_set_back_from_the_maximum_timestamp() {
 #[test]
 fn forecast_counts_saturate() {
     let mut store = golden::rows("routing");
-    // The value is a version byte followed by protobuf field 1 set to `u64::MAX`.
-    let count = [&[1, 8][..], &[0xff; 9], &[1]].concat();
+    // The value is a version byte followed by protobuf field 2, whose 2,560 bytes hold `u64::MAX` for every slot.
+    let count = [&[0xff; 9][..], &[1]].concat();
+    let page = Bytes::from([vec![1, 0x12, 0x80, 0x14], count.repeat(256)].concat());
     let keys: Vec<Bytes> = store
         .rows()
         .filter(|(table, ..)| *table == Table::DueCounts)
         .map(|(_, key, _)| Bytes::copy_from_slice(key))
         .collect();
     for key in &keys {
-        store.put(Table::DueCounts, key, Bytes::from(count.clone()));
+        store.put(Table::DueCounts, key, page.clone());
     }
     let machine = Machine::open(&store).unwrap();
     let due = |queue: &str| {

@@ -74,16 +74,18 @@ impl Machine {
         let contents = self.state.contents(queue_id);
         let mut page = contents.with_id(store, message_id, after)?;
         page.merge(contents.failed_with_id(store, key::hash(message_id), after)?);
-        let IdPage { sequences, mut entries, has_more, .. } = page;
+        let IdPage { sequences, mut entries, hints, has_more, .. } = page;
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for sequence in sequences {
             if bytes > PAGE_BYTES_MAX {
                 return Ok(Some(Found { messages, has_more: true }));
             }
-            let view = match entries.remove(&sequence) {
-                Some(entry) => self.entry_view(store, contents.queue(), entry, true)?,
-                None => self.message(store, queue, sequence)?,
+            let entry = match entries.remove(&sequence) {
+                None => contents.get_with_hints(store, &hints, sequence, &mut 0)?,
+                held => held,
             };
+            let Some(entry) = entry else { continue };
+            let view = self.entry_view(store, contents.queue(), entry, true)?;
             let Some(view) = view.filter(|view| view.record.content.message_id == message_id) else { continue };
             bytes += view.record.size();
             messages.push(view);

@@ -6,14 +6,14 @@
 use std::ops::Range;
 
 use crate::recurrence::periods::Periods;
-use crate::state::{DueIndex, Queue, Resolution};
+use crate::state::{Queue, Resolution};
 use crate::store::{StoreRead, StoreResult};
 
 /// The number of stored counts that one read can cover.
-const ROWS_MAX: u64 = 4096;
-/// The number of scheduled messages from which a queue counts as large. A smaller queue has few rows at every level.
+const COUNTS_MAX: u64 = 4096;
+/// The number of scheduled messages from which a queue counts as large. A smaller queue has few counts at every level.
 const LARGE_QUEUE_MESSAGES: u64 = 256;
-/// The cost of positioning an iterator, in rows.
+/// The cost of positioning an iterator, in counts.
 const SEEK_COST: u64 = 10;
 
 /// A range of one queue's counts at one level.
@@ -22,7 +22,6 @@ struct Read {
     queue_id: u64,
     resolution: Resolution,
     range_ms: Range<u64>,
-    is_cached: bool,
 }
 
 /// The reads that remain to count some queues. It grows by at most one read per level and edge.
@@ -47,22 +46,21 @@ impl PeriodCounts {
     pub fn push(&mut self, queue: &Queue, periods: &Periods) {
         let (range_ms, scheduled) = (periods.range_ms(), queue.counts().scheduled);
         let is_large = scheduled >= LARGE_QUEUE_MESSAGES;
-        let is_long = (range_ms.end - range_ms.start) / self.aligned.width_ms() > ROWS_MAX;
+        let is_long = (range_ms.end - range_ms.start) / self.aligned.width_ms() > COUNTS_MAX;
         let resolution = if is_large && is_long { Resolution::COARSEST } else { self.aligned };
         if scheduled > 0 {
-            self.pending.push(Read { queue_id: queue.id, resolution, range_ms, is_cached: is_large });
+            self.pending.push(Read { queue_id: queue.id, resolution, range_ms });
         }
     }
 
-    /// Performs one read, and returns its cost in rows. Calls `add` with the index of a period and a number of messages.
+    /// Performs one read, and returns its cost in counts. Calls `add` with the index of a period and a number of messages.
     pub fn read_next(
         &mut self,
         store: &impl StoreRead,
-        index: &DueIndex,
         periods: &Periods,
         mut add: impl FnMut(usize, u64),
     ) -> StoreResult<u64> {
-        let Some(Read { queue_id, resolution, range_ms, is_cached }) = self.pending.pop() else { return Ok(0) };
+        let Some(Read { queue_id, resolution, range_ms }) = self.pending.pop() else { return Ok(0) };
         let (width_ms, mut cost) = (resolution.width_ms(), SEEK_COST);
         let widened_ms = range_ms.start..range_ms.end.next_multiple_of(width_ms);
         let visit = |start_ms: u64, count: u64| {
@@ -72,14 +70,10 @@ impl PeriodCounts {
                 add(period, count);
             } else if let Some(resolution) = resolution.finer() {
                 let range_ms = start_ms.max(range_ms.start)..end_ms.min(range_ms.end);
-                self.pending.push(Read { queue_id, resolution, range_ms, is_cached: false });
+                self.pending.push(Read { queue_id, resolution, range_ms });
             }
         };
-        if is_cached {
-            index.for_each_cached(store, queue_id, resolution, widened_ms, visit)?;
-        } else {
-            resolution.for_each(store, queue_id, widened_ms, visit)?;
-        }
+        resolution.for_each(store, queue_id, widened_ms, visit)?;
         Ok(cost)
     }
 }

@@ -21,7 +21,7 @@ use crate::store::{StoreRead, StoreResult};
 const FIRINGS_MAX: u64 = 1500;
 /// The number of queues in [`Timeline::queues`].
 const QUEUES_MAX: usize = 50;
-/// The cost at which a step ends. One unit is a name, a row or a due time, and takes at most about a microsecond.
+/// The cost at which a step ends. One unit is a name, a count or a due time, and takes at most about a microsecond.
 const STEP_COST: u64 = 5000;
 /// The cost at which the remaining queues and schedules are omitted.
 const TOTAL_COST_MAX: u64 = 2_000_000;
@@ -133,7 +133,7 @@ impl TimelineScan {
         is_visible: impl Fn(&str) -> bool,
     ) -> StoreResult<Option<Timeline>> {
         let cost_max = self.cost + STEP_COST;
-        while self.count_current(machine, store, cost_max)? {
+        while self.count_current(store, cost_max)? {
             self.cursor = match std::mem::replace(&mut self.cursor, Cursor::Done) {
                 Cursor::Done => return Ok(Some(std::mem::take(&mut self.timeline))),
                 _ if self.cost >= TOTAL_COST_MAX => {
@@ -190,7 +190,7 @@ impl TimelineScan {
     ) -> StoreResult<Cursor> {
         let queues = &machine.state.queues;
         for (name, id) in queues.names().range::<str, _>((Bound::Included(from), Bound::Unbounded)) {
-            if !self.count_current(machine, store, cost_max)? {
+            if !self.count_current(store, cost_max)? {
                 return Ok(Cursor::AllQueues(name.clone()));
             }
             self.cost += 1;
@@ -235,19 +235,19 @@ impl TimelineScan {
     }
 
     /// Continues to count the current queue. Returns `true` if it is complete and the step has budget left.
-    fn count_current(&mut self, machine: &Machine, store: &impl StoreRead, cost_max: u64) -> StoreResult<bool> {
-        let (due, buckets) = (&machine.state.due, &mut self.timeline.buckets);
+    fn count_current(&mut self, store: &impl StoreRead, cost_max: u64) -> StoreResult<bool> {
+        let buckets = &mut self.timeline.buckets;
         let Some((_, total)) = &mut self.current else { return Ok(self.cost < cost_max) };
         let mut add = |index: usize, count: u64| {
             buckets[index].messages += count;
             *total += count;
         };
         while self.cost < cost_max && !self.reads.is_done() {
-            self.cost += self.reads.read_next(store, due, &self.periods, &mut add)?;
+            self.cost += self.reads.read_next(store, &self.periods, &mut add)?;
         }
         if let Some(Shared { reads, totals, .. }) = &mut self.shared {
             while self.cost < cost_max && !reads.is_done() {
-                self.cost += reads.read_next(store, due, &self.periods, |index, count| totals[index] += count)?;
+                self.cost += reads.read_next(store, &self.periods, |index, count| totals[index] += count)?;
             }
         }
         if self.cost >= cost_max {

@@ -506,7 +506,7 @@ pub(crate) struct BodyRecord {
     pub body: Bytes,
 }
 
-/// A counter stored in [`crate::Table::BodyShares`] or [`crate::Table::DueCounts`].
+/// A counter stored in [`crate::Table::BodyShares`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct CountRecord {
     #[prost(uint64, tag = "1")]

@@ -16,7 +16,7 @@ use super::topology::Topology;
 use super::{id_index, last_failures, message_records, messages};
 use crate::command::Filter;
 use crate::limits::{HELD_SCAN_MAX, MUTATE_BYTES_MAX, MUTATE_HANDLES_MAX};
-use crate::record::QueueKind;
+use crate::record::{IdRecord, QueueKind};
 use crate::routing::Destination;
 use crate::store::{RowKey, StoreRead, StoreResult, Table, Value, key};
 
@@ -61,7 +61,48 @@ pub(crate) struct IdPage {
     pub is_truncated: bool,
     /// The messages that the lookup has already read.
     pub entries: BTreeMap<u64, Entry>,
+    pub hints: Hints,
     pub bytes_read: u64,
+}
+
+/// What a request knows about where its messages are stored. It stays valid while the request changes them.
+#[derive(Default)]
+pub(crate) struct Hints {
+    /// The holding queues to search, from [`Contents::holding_queues`].
+    pub holdings: Vec<u64>,
+    /// By sequence number, the ID of the queue that stores a message, and its row in the ID index.
+    id_rows: BTreeMap<u64, (u64, IdRecord)>,
+}
+
+impl Hints {
+    /// Creates the hints for messages that are known only by their sequence numbers.
+    pub fn new(holdings: Vec<u64>) -> Hints {
+        Hints { holdings, id_rows: BTreeMap::new() }
+    }
+
+    /// Returns a message's row in the ID index, if it has been read and is not empty.
+    pub fn id_row(&self, sequence: u64) -> Option<&IdRecord> {
+        self.id_rows.get(&sequence).map(|(_, id_row)| id_row)
+    }
+
+    /// Like [`id_index::scan`], but keeps the rows.
+    fn scan(
+        &mut self,
+        store: &impl StoreRead,
+        queue: &Queue,
+        hash: u64,
+        after: u64,
+        limit: usize,
+    ) -> StoreResult<Vec<u64>> {
+        let mut sequences = Vec::new();
+        for (sequence, value) in id_index::scan_rows(store, queue, hash, after, limit)? {
+            if let Some(id_row) = id_index::decode_row(value)? {
+                self.id_rows.insert(sequence, (queue.id, id_row));
+            }
+            sequences.push(sequence);
+        }
+        Ok(sequences)
+    }
 }
 
 impl Entry {
@@ -228,6 +269,25 @@ impl<'a> Contents<'a> {
         }
     }
 
+    /// Like [`Self::get`], but needs fewer lookups if `hints` has the message's row in the ID index.
+    pub fn get_with_hints(
+        self,
+        store: &impl StoreRead,
+        hints: &Hints,
+        sequence: u64,
+        bytes_read: &mut u64,
+    ) -> StoreResult<Option<Entry>> {
+        let Some((source_id, id_row)) = hints.id_rows.get(&sequence) else {
+            return self.get(store, &hints.holdings, sequence, bytes_read);
+        };
+        let source = &self.queues[*source_id];
+        if source.id != self.queue_id {
+            *bytes_read += LOOKUP_BYTES;
+        }
+        let found = messages::locate_indexed(store, source, sequence, id_row)?;
+        found.map_or(Ok(None), |found| self.show(store, source, found, bytes_read))
+    }
+
     /// Looks for a message in the given holding queues.
     fn get_held(
         self,
@@ -251,7 +311,8 @@ impl<'a> Contents<'a> {
         let hash = key::hash(message_id);
         let mut page = IdPage::default();
         self.add_held(store, message_id, after, &mut page)?;
-        page.merge(id_index::scan(store, self.queue(), hash, after, MUTATE_HANDLES_MAX + 1)?);
+        let own = page.hints.scan(store, self.queue(), hash, after, MUTATE_HANDLES_MAX + 1)?;
+        page.merge(own);
         if self.queue().kind() == QueueKind::Holding {
             page.merge(self.parked_with_id(store, MessageState::Retained, hash, after)?);
         }
@@ -302,10 +363,11 @@ impl<'a> Contents<'a> {
     fn add_held(self, store: &impl StoreRead, message_id: &str, after: u64, page: &mut IdPage) -> StoreResult<()> {
         let hash = key::hash(message_id);
         let mut candidates = BTreeMap::new();
-        for holding in self.queues.select(&self.holding_queues()) {
+        let holdings = self.holding_queues();
+        for holding in self.queues.select(&holdings) {
             let rerouted = self.may_reroute(holding).then_some(id_index::retained_hash(hash));
             for hash in std::iter::once(hash).chain(rerouted) {
-                let found = id_index::scan(store, holding, hash, after, HELD_SCAN_MAX - candidates.len())?;
+                let found = page.hints.scan(store, holding, hash, after, HELD_SCAN_MAX - candidates.len())?;
                 candidates.extend(found.into_iter().map(|sequence| (sequence, holding.id)));
             }
         }
@@ -320,11 +382,17 @@ impl<'a> Contents<'a> {
                 page.is_truncated = true;
                 break;
             }
-            let entry = self.get_held(store, &[holding], sequence, &mut page.bytes_read)?;
+            let entry = match page.hints.id_row(sequence) {
+                Some(_) => self.get_with_hints(store, &page.hints, sequence, &mut page.bytes_read)?,
+                None => self.get_held(store, &[holding], sequence, &mut page.bytes_read)?,
+            };
             let has_id = |entry: &Entry| matches!(entry, Entry::Held(it) if it.row.content.message_id == message_id);
             page.entries.extend(entry.filter(has_id).map(|entry| (sequence, entry)));
         }
         page.sequences.extend(page.entries.keys());
+        if !page.entries.is_empty() {
+            page.hints.holdings = holdings;
+        }
         Ok(())
     }
 }

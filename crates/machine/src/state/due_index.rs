@@ -3,24 +3,22 @@
 //! An index row also serves as the message's release timer.
 //!
 //! There are three levels of buckets, and each bucket consists of a few hundred buckets of the level below.
-//! A count is stored for each of a queue's non-empty buckets. The number of messages due before a given time is
+//! A queue's counts are stored in pages of consecutive buckets. The number of messages due before a given time is
 //! computed by adding up a few hundred buckets, using the widest ones that fit. Messages in the final, partial bucket
 //! are counted by scanning the index.
 
 mod count_cache;
-mod range_cache;
 mod release_order;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use super::queue::Queue;
 use super::queues::Queues;
-use crate::record::{CountRecord, Ticket, encode};
-use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, decode, key};
-use count_cache::{Bucket, CountCache};
-use range_cache::{RangeCache, Series};
+use crate::record::{CountPageRecord, Ticket};
+use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, Value, corrupt, decode, key};
+use count_cache::{CountCache, PageId};
 use release_order::ReleaseOrder;
 
 /// The bucket width at each level: 4 seconds, 15 minutes and 3 days. Each divides the next. The first divides a minute,
@@ -38,8 +36,6 @@ pub(crate) struct DueIndex {
     /// are written after the current log entry has been applied.
     changes: BTreeMap<(u64, u64), i64>,
     cache: CountCache,
-    /// The mutex is never contended. It lets a read fill the cache.
-    ranges: Mutex<RangeCache>,
     releases: ReleaseOrder,
 }
 
@@ -85,7 +81,6 @@ impl DueIndex {
     /// Stops releasing a queue's messages, until the index is loaded again. Their rows remain.
     pub fn cancel_releases(&mut self, queue_id: u64) {
         self.releases.forget(queue_id);
-        self.ranges().forget(queue_id);
     }
 
     /// Reverts [`Self::cancel_releases`].
@@ -113,55 +108,68 @@ impl DueIndex {
         self.releases.has_before(store, queue, until)
     }
 
-    /// Like [`Resolution::for_each`], but caches the counts. Use it for a range that can have many non-empty buckets.
-    pub fn for_each_cached(
-        &self,
-        store: &impl StoreRead,
-        queue_id: u64,
-        resolution: Resolution,
-        range_ms: Range<u64>,
-        mut visit: impl FnMut(u64, u64),
-    ) -> StoreResult<()> {
-        let (series, buckets, mut ranges) = ((queue_id, resolution.0), resolution.buckets(range_ms), self.ranges());
-        let counts = ranges.counts(series, buckets.clone(), |missing, add| read_counts(store, series, missing, add))?;
-        for (number, count) in buckets.zip(counts).filter(|(_, count)| **count > 0) {
-            visit(number * resolution.width_ms(), *count);
-        }
-        Ok(())
-    }
-
-    fn ranges(&self) -> MutexGuard<'_, RangeCache> {
-        self.ranges.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn adjust(&mut self, queue: &mut Queue, due_ms: u64, ticket: &Ticket, by: i64) {
         queue.count_scheduled(due_ms, ticket, by);
         *self.changes.entry((queue.id, due_ms / WIDTHS_MS[0])).or_default() += by;
     }
 
-    /// Writes the bucket counts that the current log entry changed.
+    /// Writes the pages of counts that the current log entry changed.
     pub(super) fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
-        let mut changes: BTreeMap<Bucket, i64> = BTreeMap::new();
-        for ((queue_id, shortest), by) in std::mem::take(&mut self.changes) {
-            for (level, width_ms) in WIDTHS_MS.iter().enumerate() {
-                let bucket = shortest / (width_ms / WIDTHS_MS[0]);
-                *changes.entry((queue_id, level as u8, bucket)).or_default() += by;
-            }
-        }
-        let ranges = self.ranges.get_mut().unwrap_or_else(PoisonError::into_inner);
-        for (bucket @ (queue_id, level, number), by) in changes.into_iter().filter(|(_, by)| *by != 0) {
-            let row_key = key::due_count(queue_id, level, number);
-            let before = self.cache.get(bucket).map_or_else(|| count(store, &row_key), Ok)?;
-            let after = before.saturating_add_signed(by);
-            self.cache.set(bucket, after);
-            ranges.update((queue_id, level), number, after);
-            match after {
-                0 => store.delete(Table::DueCounts, &row_key),
-                count => store.put(Table::DueCounts, &row_key, encode(&CountRecord { count })),
+        let finest = std::mem::take(&mut self.changes);
+        for (level, width_ms) in (0..).zip(WIDTHS_MS) {
+            let changes = changes_per_bucket(&finest, width_ms);
+            let page_of = |change: &Change| (change.queue_id, level, change.bucket / CountPageRecord::SLOTS);
+            for in_page in changes.chunk_by(|one, next| page_of(one) == page_of(next)) {
+                self.update_page(store, page_of(&in_page[0]), in_page)?;
             }
         }
         Ok(())
     }
+
+    fn update_page(&mut self, store: &mut impl Store, id: PageId, changes: &[Change]) -> StoreResult<()> {
+        let (queue_id, level, number) = id;
+        let row_key = key::due_count(queue_id, level, number);
+        let mut page = match self.cache.get(id) {
+            Some(cached) => cached.clone(),
+            None => store.get(Table::DueCounts, &row_key)?.map(decode_page).transpose()?.unwrap_or_default(),
+        };
+
+        for change in changes {
+            page.add(change.bucket % CountPageRecord::SLOTS, change.by);
+        }
+
+        if page.is_empty() {
+            self.cache.remove(id);
+            store.delete(Table::DueCounts, &row_key);
+        } else {
+            page.shrink_to_fit();
+            let page = Arc::new(page);
+            self.cache.insert(id, Arc::clone(&page));
+            store.put(Table::DueCounts, &row_key, page);
+        }
+        Ok(())
+    }
+}
+
+/// A change to the count of one bucket.
+struct Change {
+    queue_id: u64,
+    bucket: u64,
+    by: i64,
+}
+
+/// Adds up [`DueIndex::changes`] in buckets of the given width. The result is sorted, and omits the sums that are 0.
+fn changes_per_bucket(finest: &BTreeMap<(u64, u64), i64>, width_ms: u64) -> Vec<Change> {
+    let mut changes: Vec<Change> = Vec::new();
+    for (&(queue_id, finest_bucket), &by) in finest {
+        let bucket = finest_bucket / (width_ms / WIDTHS_MS[0]);
+        match changes.last_mut() {
+            Some(last) if last.queue_id == queue_id && last.bucket == bucket => last.by += by,
+            _ => changes.push(Change { queue_id, bucket, by }),
+        }
+    }
+    changes.retain(|change| change.by != 0);
+    changes
 }
 
 /// One level of stored counts.
@@ -195,27 +203,24 @@ impl Resolution {
         range_ms: Range<u64>,
         mut visit: impl FnMut(u64, u64),
     ) -> StoreResult<()> {
-        let visit_bucket = |number: u64, count| visit(number.saturating_mul(self.width_ms()), count);
-        read_counts(store, (queue_id, self.0), self.buckets(range_ms), visit_bucket)
-    }
+        let buckets = range_ms.start / self.width_ms()..range_ms.end / self.width_ms();
+        if buckets.is_empty() {
+            return Ok(());
+        }
 
-    fn buckets(self, range_ms: Range<u64>) -> Range<u64> {
-        range_ms.start / self.width_ms()..range_ms.end / self.width_ms()
+        let from = key::due_count(queue_id, self.0, buckets.start / CountPageRecord::SLOTS);
+        let to = key::due_count(queue_id, self.0, buckets.end.div_ceil(CountPageRecord::SLOTS));
+        store.for_each_in(Table::DueCounts, &from, &to, |row_key, value| {
+            let first_bucket = key::parse_due_count(row_key)? * CountPageRecord::SLOTS;
+            for (slot, count) in decode_page(value)?.counts() {
+                let bucket = first_bucket + slot;
+                if buckets.contains(&bucket) {
+                    visit(bucket * self.width_ms(), count);
+                }
+            }
+            Ok(())
+        })
     }
-}
-
-/// Calls `visit` with the number and count of each non-empty bucket in `buckets`.
-fn read_counts(
-    store: &impl StoreRead,
-    (queue_id, level): Series,
-    buckets: Range<u64>,
-    mut visit: impl FnMut(u64, u64),
-) -> StoreResult<()> {
-    let [from, to] = [buckets.start, buckets.end].map(|number| key::due_count(queue_id, level, number));
-    store.for_each_in(Table::DueCounts, &from, &to, |row_key, value| {
-        visit(key::parse_due_count(row_key)?, decode::<CountRecord>(Table::DueCounts, value)?.count);
-        Ok(())
-    })
 }
 
 /// Returns the number of messages in a queue that are due before `before_ms`, and whether that number is exact.
@@ -230,7 +235,9 @@ pub fn due_before(store: &impl StoreRead, queue: &Queue, before_ms: u64) -> Stor
     if from_ms == before_ms {
         return Ok((total, true));
     }
-    let in_bucket = count(store, &key::due_count(queue.id, 0, before_ms / WIDTHS_MS[0]))?;
+    let mut in_bucket = 0;
+    let bucket_ms = from_ms..from_ms.saturating_add(WIDTHS_MS[0]);
+    Resolution(0).for_each(store, queue.id, bucket_ms, |_, count| in_bucket = count)?;
     if in_bucket > EDGE_ROWS_MAX as u64 {
         let share = u128::from(in_bucket) * u128::from(before_ms - from_ms) / u128::from(WIDTHS_MS[0]);
         return Ok((total.saturating_add(u64::try_from(share).unwrap_or(in_bucket)), false));
@@ -242,6 +249,13 @@ pub fn due_before(store: &impl StoreRead, queue: &Queue, before_ms: u64) -> Stor
     Ok((total, true))
 }
 
-fn count(store: &impl StoreRead, row_key: &[u8]) -> StoreResult<u64> {
-    Ok(store.get_record::<CountRecord>(Table::DueCounts, row_key)?.unwrap_or_default().count)
+fn decode_page(value: Value) -> StoreResult<CountPageRecord> {
+    let page: CountPageRecord = decode(Table::DueCounts, value)?;
+    if !page.is_valid() {
+        return Err(corrupt(
+            Table::DueCounts,
+            format!("a page has counts beyond its {} slots", CountPageRecord::SLOTS),
+        ));
+    }
+    Ok(page)
 }

@@ -3,8 +3,9 @@
 //! Several messages can have the same ID, so a lookup is a range scan. A publisher that replaces messages tends to use
 //! the same IDs repeatedly, so recent results are cached. The cache affects only performance, never the stored data.
 //!
-//! A message with a conflict action is likely to be replaced. Its row therefore holds its
-//! [conflict fields](crate::MessageRecord::conflict_fields), which saves finding and reading its record. Other rows are empty.
+//! A row is an [`IdRecord`], with which a lookup confirms the ID and finds the message's ticket without reading its
+//! record. Parking a message moves it to another hash. Its row is empty from then on, because copying the old row
+//! would add a random read to every failure.
 
 use std::collections::hash_map::Entry;
 
@@ -13,7 +14,8 @@ use rustc_hash::FxHashMap;
 
 use super::queue::Queue;
 use crate::limits::CONFLICTS_MAX;
-use crate::store::{Store, StoreRead, StoreResult, Table, Value, key, malformed};
+use crate::record::IdRecord;
+use crate::store::{Store, StoreRead, StoreResult, Table, Value, decode, key, malformed};
 
 /// The maximum number of cached IDs. A full cache uses about 0.5 MiB.
 const CACHED_MAX: usize = 14_000;
@@ -99,7 +101,13 @@ pub fn scan(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64, limit:
     Ok(scan_rows(store, queue, hash, after, limit)?.into_iter().map(|(sequence, _)| sequence).collect())
 }
 
-fn scan_rows(
+/// Decodes a row, unless it is empty.
+pub fn decode_row(value: Value) -> StoreResult<Option<IdRecord>> {
+    (value.size() > 0).then(|| decode(Table::MessageIds, value)).transpose()
+}
+
+/// Like [`scan`], but also returns the rows.
+pub fn scan_rows(
     store: &impl StoreRead,
     queue: &Queue,
     hash: u64,

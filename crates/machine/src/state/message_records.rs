@@ -14,7 +14,7 @@ use super::id_index::IdIndex;
 use super::queue::Queue;
 use super::shared_bodies;
 use crate::effect::Delivery;
-use crate::record::{AcknowledgedRecord, BodyRecord, MessageRecord, PlaceRecord, Ticket};
+use crate::record::{AcknowledgedRecord, BodyRecord, IdRecord, MessageRecord, PlaceRecord, Ticket};
 use crate::store::{Position, ReadExt, RecordKey, Store, StoreRead, StoreResult, Table, Value, decode, key};
 
 /// The size from which a delayed message is stored in publish order. A message this large is read individually from a
@@ -68,6 +68,16 @@ pub fn read(
 /// Like [`read`], but needs an additional lookup instead of the ticket.
 pub fn find(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreResult<Option<Arc<MessageRecord>>> {
     read_at(store, queue, sequence, place(store, queue, sequence)?)
+}
+
+/// Like [`read`], but takes the message's row in the ID index instead of the ticket.
+pub fn read_indexed(
+    store: &impl StoreRead,
+    queue: u64,
+    sequence: u64,
+    id_row: &IdRecord,
+) -> StoreResult<Option<Arc<MessageRecord>>> {
+    get(store, RecordKey { queue, due_ms: id_row.key_due_ms(), sequence })
 }
 
 /// Like [`read`], but takes the result of [`place`] instead of the ticket.

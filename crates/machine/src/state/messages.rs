@@ -2,7 +2,7 @@
 
 use super::message_records;
 use super::queue::Queue;
-use crate::record::{DeathRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
+use crate::record::{DeathRecord, IdRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
 use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, Value, decode, key, malformed};
 
 /// The state of a stored message.
@@ -97,6 +97,20 @@ pub fn locate(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResu
     }
 }
 
+/// Like [`locate`], but needs fewer lookups, given the message's row in the ID index.
+pub fn locate_indexed(
+    store: &impl StoreRead,
+    queue: &Queue,
+    sequence: u64,
+    id_row: &IdRecord,
+) -> StoreResult<Option<Located>> {
+    if let Some(leased) = locate_leased(queue, sequence) {
+        return Ok(Some(leased));
+    }
+    let original = Position { due_at_ms: id_row.due_at_ms, sequence };
+    locate_from(store, queue, id_row.priority, original, id_row.rank_offset)
+}
+
 /// Locates a message that is not leased and whose record has already been read.
 pub fn locate_unleased(
     store: &impl StoreRead,
@@ -104,11 +118,22 @@ pub fn locate_unleased(
     sequence: u64,
     message: &MessageRecord,
 ) -> StoreResult<Option<Located>> {
-    let at = |due_at_ms, rank_offset| {
-        locate_at(store, queue, message.priority, Position { due_at_ms, sequence }, rank_offset)
-    };
+    let original = Position { due_at_ms: message.due_at_ms, sequence };
+    locate_from(store, queue, message.priority, original, message.rank_offset)
+}
+
+/// Locates a message that is not leased, given the position and rank offset with which it was first stored.
+fn locate_from(
+    store: &impl StoreRead,
+    queue: &Queue,
+    priority: u32,
+    original: Position,
+    rank_offset: u64,
+) -> StoreResult<Option<Located>> {
+    let sequence = original.sequence;
+    let at = |due_at_ms, rank_offset| locate_at(store, queue, priority, Position { due_at_ms, sequence }, rank_offset);
     // Most messages still have their original due time, which saves the lookup in `Places`.
-    if let Some(found) = at(message.due_at_ms, message.rank_offset)? {
+    if let Some(found) = at(original.due_at_ms, rank_offset)? {
         return Ok(Some(found));
     }
     let place = message_records::place(store, queue.id, sequence)?;

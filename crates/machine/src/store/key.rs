@@ -152,15 +152,15 @@ pub(crate) fn parse_triple(key: &[u8]) -> Option<(u64, u64)> {
 }
 
 /// Returns the key of a `DueCounts` row.
-pub(crate) fn due_count(queue: u64, level: u8, bucket: u64) -> [u8; 17] {
+pub(crate) fn due_count(queue: u64, level: u8, page: u64) -> [u8; 17] {
     let mut key = [0; 17];
     key[..8].copy_from_slice(&queue.to_be_bytes());
     key[8] = level;
-    key[9..].copy_from_slice(&bucket.to_be_bytes());
+    key[9..].copy_from_slice(&page.to_be_bytes());
     key
 }
 
-/// Returns the bucket number in the key of a `DueCounts` row.
+/// Returns the page number in the key of a `DueCounts` row.
 pub(crate) fn parse_due_count(row_key: &[u8]) -> StoreResult<u64> {
     parse_id(Table::DueCounts, row_key.get(9..).unwrap_or_default())
 }
@@ -391,7 +391,7 @@ mod tests {
         }
 
         #[test]
-        fn due_counts_sort_by_level_then_bucket(a: (u64, u8, u64), b: (u64, u8, u64)) {
+        fn due_counts_sort_by_level_then_page(a: (u64, u8, u64), b: (u64, u8, u64)) {
             prop_assert_eq!(due_count(a.0, a.1, a.2).cmp(&due_count(b.0, b.1, b.2)), a.cmp(&b));
         }
 

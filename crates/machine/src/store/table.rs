@@ -39,10 +39,10 @@ pub enum Table {
     /// Delayed messages, stored like those in `Ready`. The rows from a queue's watermark on are scheduled. The earlier
     /// ones are ready, or are garbage.
     Due = 15,
-    /// The number of messages due in each time bucket, keyed by queue, level and bucket.
+    /// Pages of the numbers of messages that are due in each time bucket, keyed by queue, level and page number.
     DueCounts = 16,
-    /// An index of messages by queue, message ID hash and sequence number. A value is empty, or holds the fields that a
-    /// conflict needs.
+    /// An index of messages by queue, message ID hash and sequence number. A value holds a digest of the ID and the
+    /// message's original place, or is empty once the message has been retained or has failed.
     MessageIds = 17,
     /// All other ready messages, stored like those in `Ready`: members of groups, successors and suspects.
     Waiting = 18,

@@ -10,8 +10,8 @@ use prost::Message;
 use super::error::{StoreResult, corrupt};
 use super::table::Table;
 use crate::record::{
-    EndingsRecord, GroupRecord, LeaseRecord, LeaseRun, MemberRecord, MessageRecord, PlaceRecord, QueueRecord,
-    RECORD_VERSION, Ticket, TurnRecord, encode,
+    CountPageRecord, EndingsRecord, GroupRecord, LeaseRecord, LeaseRun, MemberRecord, MessageRecord, PlaceRecord,
+    QueueRecord, RECORD_VERSION, Ticket, TurnRecord, encode,
 };
 
 /// A value in the state store.
@@ -72,6 +72,12 @@ impl LazilyEncoded for TurnRecord {}
 impl LazilyEncoded for GroupRecord {
     fn heap_bytes(&self) -> usize {
         size_of_val(&self.lanes[..])
+    }
+}
+
+impl LazilyEncoded for CountPageRecord {
+    fn heap_bytes(&self) -> usize {
+        self.allocated_bytes()
     }
 }
 

@@ -9,6 +9,7 @@ mod directory;
 mod erasure;
 mod export;
 mod groups;
+mod id_lookups;
 mod idle_cost;
 mod integrity;
 mod kill;

@@ -17,8 +17,8 @@ use super::{enqueue, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::{ConflictAction, Due, OnConflict, PublishMessage};
 use crate::record::{ConflictOutcome, ConflictResult, MessageRecord, Ticket};
-use crate::state::{Load, Located, message_records, messages, shared_bodies};
-use crate::store::{Position, Store, StoreResult, Table, Value, decode, key};
+use crate::state::{Load, Located, id_index, message_records, messages, shared_bodies};
+use crate::store::{Position, Store, StoreResult, Value, key};
 
 /// The size above which a conflicting message is read only once per log entry.
 const LARGE_BYTES: usize = 4096;
@@ -314,13 +314,17 @@ fn read_metadata(
     sequence: u64,
     id_row: Value,
 ) -> StoreResult<Option<Arc<MessageRecord>>> {
-    if id_row.size() > 0 {
-        return Ok(Some(Arc::new(decode(Table::MessageIds, id_row)?)));
+    let mut id_row = id_index::decode_row(id_row)?;
+    if let Some(fields) = id_row.as_mut().and_then(|id_row| id_row.conflict_fields.take()) {
+        return Ok(Some(fields.into()));
     }
     if let Some(row) = step.scratch.large_messages.get(&(queue_id, sequence)) {
         return Ok(Some(Arc::clone(row)));
     }
-    let row = message_records::find(step.store, queue_id, sequence)?;
+    let row = match id_row {
+        Some(id_row) => message_records::read_indexed(step.store, queue_id, sequence, &id_row)?,
+        None => message_records::find(step.store, queue_id, sequence)?,
+    };
     if let Some(row) = row.as_deref().filter(|row| row.content.size() > LARGE_BYTES) {
         step.budget.charge_copies(0, row.content.size());
         step.scratch.large_messages.insert((queue_id, sequence), Arc::new(row.conflict_fields()));

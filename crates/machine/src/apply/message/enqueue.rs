@@ -12,7 +12,8 @@ use crate::apply::step::Step;
 use crate::command::{Due, OnConflict, PublishMessage};
 use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
 use crate::record::{
-    DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, Ticket, encode, min_nonzero,
+    DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, IdRecord, MessageRecord, MovedFrom, Ticket, encode,
+    min_nonzero,
 };
 use crate::state::{Counter, Load, Meta, message_records, shared_bodies, versions};
 use crate::store::{Position, Store, StoreResult, key};
@@ -262,8 +263,7 @@ fn write(
     ticket: &Ticket,
 ) -> StoreResult<()> {
     if ticket.message_id != 0 {
-        let fields = row.conflict_action.map(|_| encode(&row.conflict_fields())).unwrap_or_default();
-        step.ids.insert(step.store, queue_id, ticket.message_id, sequence, fields);
+        step.ids.insert(step.store, queue_id, ticket.message_id, sequence, encode(&IdRecord::new(&row, ticket)));
     }
     message_records::insert(step.store, queue_id, sequence, ticket, row);
     if ticket.is_tracked {

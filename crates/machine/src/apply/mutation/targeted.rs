@@ -10,11 +10,11 @@ use crate::command::{Mutate, MutateById, Mutation};
 use crate::limits::{
     COPIED_BYTES_MAX, ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, HOLDING_QUEUES_MAX, MUTATE_BYTES_MAX, MUTATE_HANDLES_MAX,
 };
-use crate::record::{EndingKind, EndingRecord, HeldMessages, MutationOutcome, QueueKind};
+use crate::record::{EndingKind, EndingRecord, HeldMessages, IdDigest, MutationOutcome, QueueKind};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::state::mutation_rules::{Operation, Request, Reserved, Skip};
-use crate::state::{IdPage, id_index, message_records, messages};
+use crate::state::{Entry, Hints, IdPage, id_index, message_records, messages};
 use crate::store::{Store, StoreResult, key};
 
 /// The results of a request.
@@ -36,15 +36,15 @@ impl Results {
 pub fn by_handle(step: &mut Step<'_, impl Store>, command: Mutate) -> ApplyResult {
     idempotence::once(step, command.producer, is_publish_reply, |step| {
         let request = request(step, &command.queue, command.mutation, command.revoke, &command.recall_pattern)?;
-        let holdings = step.contents(request.queue_id).holding_queues();
-        let reads_held = !holdings.is_empty() || step.queues[request.queue_id].kind() == QueueKind::Holding;
+        let hints = Hints::new(step.contents(request.queue_id).holding_queues());
+        let reads_held = !hints.holdings.is_empty() || step.queues[request.queue_id].kind() == QueueKind::Holding;
         if reads_held || can_be_refused(step, &request) {
-            let excess = check(step, &request, &holdings, &command.sequences, COPIED_BYTES_MAX as u64)?;
+            let excess = check(step, &request, &hints, &command.sequences, COPIED_BYTES_MAX as u64)?;
             if let Some(Excess { bytes_read, .. }) = excess {
                 return Err(Refusal::HandlesTooLarge { bytes: bytes_read, limit: COPIED_BYTES_MAX }.into());
             }
         }
-        let mut results = mutate(step, &request, &holdings, &command.sequences, false)?;
+        let mut results = mutate(step, &request, &hints, &command.sequences, false)?;
         report_routed(step, request.queue_id, &mut results.outcomes)?;
         Ok(results.into_reply(false))
     })
@@ -65,20 +65,19 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
         if page.is_truncated && page.sequences.is_empty() {
             return Err(Refusal::TooManyHeldWithId { queue: command.queue.clone() }.into());
         }
-        let holdings = if page.entries.is_empty() { Vec::new() } else { step.contents(queue_id).holding_queues() };
         let represented = find_represented(step, &request, &page)?;
         remove_collisions(step, queue_id, &command.message_id, &mut page)?;
         // The retry of one job also reads other failed jobs with its ID.
         let bytes_max = if request.is_retry() { MUTATE_BYTES_MAX } else { u64::MAX };
         if can_be_refused(step, &request)
-            && let Some(Excess { checked, .. }) = check(step, &request, &holdings, &page.sequences, bytes_max)?
+            && let Some(Excess { checked, .. }) = check(step, &request, &page.hints, &page.sequences, bytes_max)?
         {
             page.sequences.truncate(checked);
             page.has_more = true;
         }
         let is_recall = matches!(command.mutation, Some(Mutation::Recall(_)));
         let may_be_running = is_recall && !page.sequences.is_empty() && has_lost_lease(step, queue_id, hash)?;
-        let mut results = mutate(step, &request, &holdings, &page.sequences, may_be_running)?;
+        let mut results = mutate(step, &request, &page.hints, &page.sequences, may_be_running)?;
         let outcomes = &mut results.outcomes;
         // The caller wants to know what became of the replacement.
         outcomes.retain(|it| it.1 != MutationOutcome::Replaced || !represented.contains(&it.0));
@@ -180,8 +179,13 @@ fn remove_collisions(
     message_id: &str,
     page: &mut IdPage,
 ) -> StoreResult<()> {
+    let digest = IdDigest::of(message_id);
     for sequence in std::mem::take(&mut page.sequences) {
-        let has_id = page.entries.remove(&sequence).is_some() || {
+        let has_id = if page.entries.remove(&sequence).is_some() {
+            true
+        } else if let Some(id_row) = page.hints.id_row(sequence) {
+            id_row.digest() == digest
+        } else {
             let message = message_records::find(step.store, queue_id, sequence)?;
             step.budget.charge_matches(0, message.as_ref().map_or(0, |message| message.content.size()));
             message.is_some_and(|message| message.content.message_id == message_id)
@@ -208,7 +212,7 @@ struct Excess {
 fn check(
     step: &mut Step<'_, impl Store>,
     request: &Request<'_>,
-    holdings: &[u64],
+    hints: &Hints,
     sequences: &[u64],
     bytes_max: u64,
 ) -> ApplyResult<Option<Excess>> {
@@ -219,7 +223,9 @@ fn check(
             return Ok(Some(Excess { checked: index, bytes_read }));
         }
         let (contents, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
-        let Some(entry) = contents.get(context.store, holdings, sequence, context.bytes_read)? else { continue };
+        let Some(entry) = contents.get_with_hints(context.store, hints, sequence, context.bytes_read)? else {
+            continue;
+        };
         let name = |queue_id: u64| contents.queues[queue_id].name.clone();
         match request.decide(&mut context, &entry)? {
             Ok(change) if !sequences[..index].contains(&sequence) => reserved.add(&change),
@@ -240,7 +246,7 @@ fn check(
 fn mutate(
     step: &mut Step<'_, impl Store>,
     request: &Request<'_>,
-    holdings: &[u64],
+    hints: &Hints,
     sequences: &[u64],
     may_be_running: bool,
 ) -> StoreResult<Results> {
@@ -249,10 +255,14 @@ fn mutate(
     for &sequence in sequences {
         let mut bytes_read = 0;
         let (contents, mut context) = step.decision_context(request.queue_id, &reserved, &mut bytes_read);
-        let decision = match contents.get(context.store, holdings, sequence, context.bytes_read)? {
-            Some(entry) => Some(request.decide(&mut context, &entry)?),
-            None => None,
-        };
+        let entry = contents.get_with_hints(context.store, hints, sequence, context.bytes_read)?;
+        let decision = entry.as_ref().map(|entry| request.decide(&mut context, entry)).transpose()?;
+        if let Some(Entry::Own(found)) = &entry
+            && hints.id_row(sequence).is_some()
+        {
+            // The lookup has not read the record, but the change may, as to free a deduplication ID.
+            step.budget.charge_matches(0, usize::try_from(found.ticket.read_bytes()).unwrap_or(usize::MAX));
+        }
         let outcome = match decision {
             None => past_outcome(step, request.queue_id, sequence)?,
             Some(Ok(mut change)) => {

@@ -131,7 +131,7 @@ fn firings_respect_the_range_the_limit_and_visibility() {
 }
 
 #[test]
-fn cached_counts_follow_publishes_and_releases() {
+fn counts_follow_publishes_and_releases() {
     let mut store = MemoryStore::default();
     let mut machine = Machine::open(&store).unwrap();
     machine.apply(&mut store, NOW_MS, vec![queue("q")]).unwrap();

@@ -1,79 +1,94 @@
-//! A cache of the number of messages that are due in each recently updated time bucket.
+//! A cache of the pages of counts that were recently changed.
 //!
-//! When delays vary widely, each new message updates a different bucket. Reading the bucket's count from disk would
-//! take longer than storing the message. The cache affects only performance, never the stored data.
+//! When delays vary widely, each new message changes a different page. Reading that page from disk would take longer
+//! than storing the message. The cache affects only performance, never the stored data.
 
-/// The initial number of slots, allocated on the first write.
-const SLOTS_MIN: usize = 64;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
 
-/// The maximum number of cache slots. A full cache uses 1.25 MiB and covers about 36 hours of due times for one queue.
-const SLOTS_MAX: usize = 1 << 15;
+use crate::record::CountPageRecord;
 
-/// A time bucket, identified by queue ID, level and bucket number.
-pub(crate) type Bucket = (u64, u8, u64);
+/// The size limit of the cache. It covers about 100 days in which one queue has a message due in every bucket.
+const BYTES_MAX: usize = 4 << 20;
 
-/// A cache of message counts per time bucket. It is direct-mapped, so lookups take constant time regardless of the due
-/// times that clients choose.
+/// The approximate memory that a cached page takes in addition to its counts.
+const PAGE_OVERHEAD_BYTES: usize = 128;
+
+/// A page, identified by queue ID, level and page number.
+pub(super) type PageId = (u64, u8, u64);
+
+/// A cache of stored pages. It holds no empty ones, so it shrinks with the backlog.
 #[derive(Debug, Default)]
-pub(crate) struct CountCache {
-    slots: Vec<Option<(Bucket, u64)>>,
+pub(super) struct CountCache {
+    pages: BTreeMap<PageId, Arc<CountPageRecord>>,
+    bytes: usize,
+    /// The page that was evicted last. Evictions cycle through the pages, so that unused ones cannot stay forever.
+    evicted: PageId,
 }
 
 impl CountCache {
-    /// Returns a bucket's latest count, if it is cached.
-    pub fn get(&self, bucket: Bucket) -> Option<u64> {
-        let (cached, count) = self.slots[self.slot_index(bucket)?]?;
-        (cached == bucket).then_some(count)
+    pub fn get(&self, id: PageId) -> Option<&CountPageRecord> {
+        self.pages.get(&id).map(Arc::as_ref)
     }
 
-    /// Caches a bucket's count. This may evict other entries.
-    pub fn set(&mut self, bucket: Bucket, count: u64) {
-        let is_free = |slot: usize| self.slots[slot].is_none_or(|(cached, _)| cached == bucket);
-        if self.slots.len() < SLOTS_MAX && !self.slot_index(bucket).is_some_and(is_free) {
-            self.slots = vec![None; SLOTS_MIN.max(2 * self.slots.len())];
+    /// Caches the latest version of a page. This may evict any page.
+    pub fn insert(&mut self, id: PageId, page: Arc<CountPageRecord>) {
+        self.bytes += cached_bytes(&page);
+        if let Some(replaced) = self.pages.insert(id, page) {
+            self.bytes -= cached_bytes(&replaced);
         }
-        if let Some(slot) = self.slot_index(bucket) {
-            self.slots[slot] = Some((bucket, count));
+
+        while self.bytes > BYTES_MAX
+            && let Some(next) = self.next_to_evict()
+        {
+            self.remove(next);
+            self.evicted = next;
         }
     }
 
-    /// Returns a bucket's slot index, or `None` if no slots are allocated. Consecutive buckets map to consecutive
-    /// slots. To reduce collisions, the starting slots for different queues and levels are spread far apart.
-    fn slot_index(&self, (queue_id, level, number): Bucket) -> Option<usize> {
-        let first = (queue_id << 2 | u64::from(level)).wrapping_mul(0x9e37);
-        (first.wrapping_add(number) as usize).checked_rem(self.slots.len())
+    pub fn remove(&mut self, id: PageId) {
+        if let Some(removed) = self.pages.remove(&id) {
+            self.bytes -= cached_bytes(&removed);
+        }
     }
+
+    fn next_to_evict(&self) -> Option<PageId> {
+        let mut later = self.pages.range((Bound::Excluded(self.evicted), Bound::Unbounded));
+        later.next().or(self.pages.first_key_value()).map(|(id, _)| *id)
+    }
+}
+
+fn cached_bytes(page: &CountPageRecord) -> usize {
+    PAGE_OVERHEAD_BYTES + page.allocated_bytes()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use proptest::prelude::*;
-
     use super::*;
 
-    proptest! {
-        #[test]
-        fn the_cache_never_returns_a_stale_count(
-            buckets in prop::collection::vec((0_u64..3, 0_u8..3, (0_u64..4, 0_u64..4)), 1..200),
-        ) {
-            let (mut known, mut model) = (CountCache::default(), BTreeMap::new());
-            for (count, (queue_id, level, (far, near))) in (0..).zip(buckets) {
-                let bucket = (queue_id, level, far * SLOTS_MAX as u64 + near);
-                prop_assert!(known.get(bucket).is_none_or(|count| Some(&count) == model.get(&bucket)));
-                known.set(bucket, count);
-                model.insert(bucket, count);
-                prop_assert_eq!(known.get(bucket), Some(count));
-                prop_assert!(known.slots.len() <= SLOTS_MAX);
-            }
-        }
+    fn full_page() -> Arc<CountPageRecord> {
+        let mut page = CountPageRecord::default();
+        (0..CountPageRecord::SLOTS).for_each(|slot| page.add(slot, 1));
+        Arc::new(page)
     }
 
     #[test]
-    fn the_cache_grows_to_hold_a_day_of_counts() {
-        let (mut known, day) = (CountCache::default(), || (0..21_600).map(|number| (1, 0, 440_000_000 + number)));
-        day().chain(day()).chain(day()).for_each(|bucket| known.set(bucket, 1));
-        assert!(day().all(|bucket| known.get(bucket).is_some()));
+    fn the_cache_is_bounded_and_makes_room_for_a_month_of_another_queue() {
+        let mut cache = CountCache::default();
+        let page = full_page();
+        for number in 0..20_000 {
+            cache.insert((2, 0, number), Arc::clone(&page));
+            assert!(cache.pages.len() * cached_bytes(&page) <= BYTES_MAX);
+        }
+
+        let month = || (0..2600).map(|number| (1, 0, number));
+        for id in month().chain(month()).chain(month()) {
+            cache.insert(id, Arc::clone(&page));
+        }
+        assert!(month().all(|id| cache.get(id).is_some()));
+
+        month().for_each(|id| cache.remove(id));
+        assert_eq!(cache.bytes, cache.pages.len() * cached_bytes(&page));
     }
 }
