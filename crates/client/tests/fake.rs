@@ -64,6 +64,9 @@ impl ConsumeSession {
 pub type PublishSession = Session<v1::PublishStreamRequest, v1::PublishStreamResponse>;
 pub type ConsumeSession = Session<v1::ConsumeRequest, v1::ConsumeResponse>;
 
+/// A `MutateBatch` request, and the sender of its response.
+pub type BatchCall = (v1::MutateBatchRequest, tokio::sync::oneshot::Sender<Result<v1::MutateBatchResponse, Status>>);
+
 /// The node's scripted responses and recorded requests.
 #[derive(Default)]
 pub struct Script {
@@ -98,6 +101,8 @@ pub struct Script {
     /// The recorded `Recall` requests. When `recall_answers` is empty, the node responds that no messages were found.
     pub recalls: Vec<v1::RecallRequest>,
     pub recall_answers: VecDeque<Result<Vec<v1::MutationResult>, Status>>,
+    /// The receiver of `MutateBatch` calls, which answers them.
+    pub batches: Option<mpsc::Sender<BatchCall>>,
     /// The recorded `RecallMatching` and `BrowseMessages` requests.
     pub recalls_matching: Vec<v1::RecallMatchingRequest>,
     pub browses: Vec<v1::BrowseMessagesRequest>,
@@ -433,6 +438,16 @@ impl Inventory for Service {
         _: Request<v1::ExpireMatchingRequest>,
     ) -> Result<Response<Self::ExpireMatchingStream>, Status> {
         Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
+    async fn mutate_batch(
+        &self,
+        request: Request<v1::MutateBatchRequest>,
+    ) -> Result<Response<v1::MutateBatchResponse>, Status> {
+        let batches = self.script.lock().batches.clone().unwrap();
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        batches.send((request.into_inner(), answer)).await.unwrap();
+        self.respond(answered.await.unwrap()?)
     }
 
     async fn retry(&self, _: Request<v1::RetryRequest>) -> Result<Response<v1::MutationResponse>, Status> {

@@ -1,4 +1,4 @@
-//! The valid ranges of a queue's rate, concurrency and history settings.
+//! The valid ranges of a queue's rate, concurrency and history settings, and the size of a batch of mutations.
 //!
 //! The server enforces them. Clients can also check them, to report an error under their own name for a setting.
 
@@ -21,3 +21,6 @@ pub const HISTORY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 pub const FAILED_RETENTION_MS_MIN: u64 = 1000;
 /// Minimum size limit of a queue's failed messages.
 pub const FAILED_BYTES_MIN: u64 = 4 * 1024;
+
+/// Maximum number of recalls and reschedules in a batch.
+pub const BATCHED_MUTATIONS_MAX: usize = 256;

@@ -11,6 +11,7 @@ mod flow_control;
 mod history;
 mod inventory;
 mod messages;
+mod mutation_batches;
 mod outboxes;
 mod policies;
 mod push;

@@ -1087,6 +1087,272 @@ func (x *RescheduleRequest) GetProducer() *ProducerSequence {
 	return nil
 }
 
+// Request message for `Inventory.MutateBatch`.
+type MutateBatchRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The requests to execute, from 1 to 256.
+	Mutations     []*BatchedMutation `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MutateBatchRequest) Reset() {
+	*x = MutateBatchRequest{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MutateBatchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MutateBatchRequest) ProtoMessage() {}
+
+func (x *MutateBatchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MutateBatchRequest.ProtoReflect.Descriptor instead.
+func (*MutateBatchRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *MutateBatchRequest) GetMutations() []*BatchedMutation {
+	if x != nil {
+		return x.Mutations
+	}
+	return nil
+}
+
+// One request in a batch. It must not set `Target.forget_history`.
+type BatchedMutation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The request.
+	//
+	// Types that are valid to be assigned to Request:
+	//
+	//	*BatchedMutation_Recall
+	//	*BatchedMutation_Reschedule
+	Request       isBatchedMutation_Request `protobuf_oneof:"request"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchedMutation) Reset() {
+	*x = BatchedMutation{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchedMutation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchedMutation) ProtoMessage() {}
+
+func (x *BatchedMutation) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchedMutation.ProtoReflect.Descriptor instead.
+func (*BatchedMutation) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *BatchedMutation) GetRequest() isBatchedMutation_Request {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *BatchedMutation) GetRecall() *RecallRequest {
+	if x != nil {
+		if x, ok := x.Request.(*BatchedMutation_Recall); ok {
+			return x.Recall
+		}
+	}
+	return nil
+}
+
+func (x *BatchedMutation) GetReschedule() *RescheduleRequest {
+	if x != nil {
+		if x, ok := x.Request.(*BatchedMutation_Reschedule); ok {
+			return x.Reschedule
+		}
+	}
+	return nil
+}
+
+type isBatchedMutation_Request interface {
+	isBatchedMutation_Request()
+}
+
+type BatchedMutation_Recall struct {
+	// Recalls messages.
+	Recall *RecallRequest `protobuf:"bytes,1,opt,name=recall,proto3,oneof"`
+}
+
+type BatchedMutation_Reschedule struct {
+	// Changes the due time of messages.
+	Reschedule *RescheduleRequest `protobuf:"bytes,2,opt,name=reschedule,proto3,oneof"`
+}
+
+func (*BatchedMutation_Recall) isBatchedMutation_Request() {}
+
+func (*BatchedMutation_Reschedule) isBatchedMutation_Request() {}
+
+// Response message for `Inventory.MutateBatch`.
+type MutateBatchResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One result per request, in order.
+	Results       []*BatchedResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MutateBatchResponse) Reset() {
+	*x = MutateBatchResponse{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MutateBatchResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MutateBatchResponse) ProtoMessage() {}
+
+func (x *MutateBatchResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MutateBatchResponse.ProtoReflect.Descriptor instead.
+func (*MutateBatchResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *MutateBatchResponse) GetResults() []*BatchedResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+// The result of one request in a batch.
+type BatchedResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What a call with this request alone would have returned.
+	//
+	// Types that are valid to be assigned to Outcome:
+	//
+	//	*BatchedResult_Response
+	//	*BatchedResult_Refused
+	Outcome       isBatchedResult_Outcome `protobuf_oneof:"outcome"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchedResult) Reset() {
+	*x = BatchedResult{}
+	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchedResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchedResult) ProtoMessage() {}
+
+func (x *BatchedResult) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchedResult.ProtoReflect.Descriptor instead.
+func (*BatchedResult) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *BatchedResult) GetOutcome() isBatchedResult_Outcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return nil
+}
+
+func (x *BatchedResult) GetResponse() *MutationResponse {
+	if x != nil {
+		if x, ok := x.Outcome.(*BatchedResult_Response); ok {
+			return x.Response
+		}
+	}
+	return nil
+}
+
+func (x *BatchedResult) GetRefused() *Failure {
+	if x != nil {
+		if x, ok := x.Outcome.(*BatchedResult_Refused); ok {
+			return x.Refused
+		}
+	}
+	return nil
+}
+
+type isBatchedResult_Outcome interface {
+	isBatchedResult_Outcome()
+}
+
+type BatchedResult_Response struct {
+	// The response, if the request succeeded.
+	Response *MutationResponse `protobuf:"bytes,1,opt,name=response,proto3,oneof"`
+}
+
+type BatchedResult_Refused struct {
+	// The error, if the request failed.
+	Refused *Failure `protobuf:"bytes,2,opt,name=refused,proto3,oneof"`
+}
+
+func (*BatchedResult_Response) isBatchedResult_Outcome() {}
+
+func (*BatchedResult_Refused) isBatchedResult_Outcome() {}
+
 // Request message for `Inventory.ExpireNow`.
 type ExpireNowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1100,7 +1366,7 @@ type ExpireNowRequest struct {
 
 func (x *ExpireNowRequest) Reset() {
 	*x = ExpireNowRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[7]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1378,7 @@ func (x *ExpireNowRequest) String() string {
 func (*ExpireNowRequest) ProtoMessage() {}
 
 func (x *ExpireNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[7]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1391,7 @@ func (x *ExpireNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireNowRequest.ProtoReflect.Descriptor instead.
 func (*ExpireNowRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{7}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExpireNowRequest) GetTarget() *Target {
@@ -1155,7 +1421,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1167,7 +1433,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[8]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1180,7 +1446,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{8}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RetryRequest) GetTarget() *Target {
@@ -1208,7 +1474,7 @@ type RecallMatchingRequest struct {
 
 func (x *RecallMatchingRequest) Reset() {
 	*x = RecallMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1486,7 @@ func (x *RecallMatchingRequest) String() string {
 func (*RecallMatchingRequest) ProtoMessage() {}
 
 func (x *RecallMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[9]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1499,7 @@ func (x *RecallMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecallMatchingRequest.ProtoReflect.Descriptor instead.
 func (*RecallMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{9}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RecallMatchingRequest) GetSelection() *Selection {
@@ -1256,7 +1522,7 @@ type RescheduleMatchingRequest struct {
 
 func (x *RescheduleMatchingRequest) Reset() {
 	*x = RescheduleMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1268,7 +1534,7 @@ func (x *RescheduleMatchingRequest) String() string {
 func (*RescheduleMatchingRequest) ProtoMessage() {}
 
 func (x *RescheduleMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[10]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1281,7 +1547,7 @@ func (x *RescheduleMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleMatchingRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{10}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RescheduleMatchingRequest) GetSelection() *Selection {
@@ -1309,7 +1575,7 @@ type ExpireMatchingRequest struct {
 
 func (x *ExpireMatchingRequest) Reset() {
 	*x = ExpireMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1321,7 +1587,7 @@ func (x *ExpireMatchingRequest) String() string {
 func (*ExpireMatchingRequest) ProtoMessage() {}
 
 func (x *ExpireMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[11]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1334,7 +1600,7 @@ func (x *ExpireMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireMatchingRequest.ProtoReflect.Descriptor instead.
 func (*ExpireMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{11}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExpireMatchingRequest) GetSelection() *Selection {
@@ -1355,7 +1621,7 @@ type RetryMatchingRequest struct {
 
 func (x *RetryMatchingRequest) Reset() {
 	*x = RetryMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1633,7 @@ func (x *RetryMatchingRequest) String() string {
 func (*RetryMatchingRequest) ProtoMessage() {}
 
 func (x *RetryMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[12]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1646,7 @@ func (x *RetryMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMatchingRequest.ProtoReflect.Descriptor instead.
 func (*RetryMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RetryMatchingRequest) GetSelection() *Selection {
@@ -1403,7 +1669,7 @@ type MoveMatchingRequest struct {
 
 func (x *MoveMatchingRequest) Reset() {
 	*x = MoveMatchingRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1415,7 +1681,7 @@ func (x *MoveMatchingRequest) String() string {
 func (*MoveMatchingRequest) ProtoMessage() {}
 
 func (x *MoveMatchingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[13]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1428,7 +1694,7 @@ func (x *MoveMatchingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveMatchingRequest.ProtoReflect.Descriptor instead.
 func (*MoveMatchingRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MoveMatchingRequest) GetSelection() *Selection {
@@ -1467,7 +1733,7 @@ type MutationResponse struct {
 
 func (x *MutationResponse) Reset() {
 	*x = MutationResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1745,7 @@ func (x *MutationResponse) String() string {
 func (*MutationResponse) ProtoMessage() {}
 
 func (x *MutationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[14]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1758,7 @@ func (x *MutationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResponse.ProtoReflect.Descriptor instead.
 func (*MutationResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MutationResponse) GetMutated() []*MutationResult {
@@ -1531,7 +1797,7 @@ type MutationResult struct {
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1543,7 +1809,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[15]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1556,7 +1822,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MutationResult) GetHandle() *Handle {
@@ -1641,7 +1907,7 @@ type MutationProgress struct {
 
 func (x *MutationProgress) Reset() {
 	*x = MutationProgress{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +1919,7 @@ func (x *MutationProgress) String() string {
 func (*MutationProgress) ProtoMessage() {}
 
 func (x *MutationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[16]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +1932,7 @@ func (x *MutationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationProgress.ProtoReflect.Descriptor instead.
 func (*MutationProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MutationProgress) GetExamined() uint64 {
@@ -1850,7 +2116,7 @@ type StoredMessage struct {
 
 func (x *StoredMessage) Reset() {
 	*x = StoredMessage{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +2128,7 @@ func (x *StoredMessage) String() string {
 func (*StoredMessage) ProtoMessage() {}
 
 func (x *StoredMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[17]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +2141,7 @@ func (x *StoredMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredMessage.ProtoReflect.Descriptor instead.
 func (*StoredMessage) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StoredMessage) GetHandle() *Handle {
@@ -2007,7 +2273,7 @@ type LastFailure struct {
 
 func (x *LastFailure) Reset() {
 	*x = LastFailure{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2285,7 @@ func (x *LastFailure) String() string {
 func (*LastFailure) ProtoMessage() {}
 
 func (x *LastFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[18]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2298,7 @@ func (x *LastFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastFailure.ProtoReflect.Descriptor instead.
 func (*LastFailure) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LastFailure) GetQueue() string {
@@ -2102,7 +2368,7 @@ type GetMessageRequest struct {
 
 func (x *GetMessageRequest) Reset() {
 	*x = GetMessageRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2380,7 @@ func (x *GetMessageRequest) String() string {
 func (*GetMessageRequest) ProtoMessage() {}
 
 func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[19]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2127,7 +2393,7 @@ func (x *GetMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageRequest.ProtoReflect.Descriptor instead.
 func (*GetMessageRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetMessageRequest) GetQueue() string {
@@ -2174,7 +2440,7 @@ type GetMessageResponse struct {
 
 func (x *GetMessageResponse) Reset() {
 	*x = GetMessageResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2186,7 +2452,7 @@ func (x *GetMessageResponse) String() string {
 func (*GetMessageResponse) ProtoMessage() {}
 
 func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[20]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2199,7 +2465,7 @@ func (x *GetMessageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessageResponse.ProtoReflect.Descriptor instead.
 func (*GetMessageResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{20}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetMessageResponse) GetMessage() *StoredMessage {
@@ -2238,7 +2504,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2250,7 +2516,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[21]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2263,7 +2529,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{21}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetHistoryRequest) GetQueue() string {
@@ -2306,7 +2572,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2318,7 +2584,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[22]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2331,7 +2597,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{22}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetHistoryResponse) GetEvents() []*HistoryEvent {
@@ -2384,7 +2650,7 @@ type GetJobHistoryRequest struct {
 
 func (x *GetJobHistoryRequest) Reset() {
 	*x = GetJobHistoryRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2662,7 @@ func (x *GetJobHistoryRequest) String() string {
 func (*GetJobHistoryRequest) ProtoMessage() {}
 
 func (x *GetJobHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[23]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2675,7 @@ func (x *GetJobHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetJobHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{23}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetJobHistoryRequest) GetQueue() string {
@@ -2446,7 +2712,7 @@ type GetJobHistoryResponse struct {
 
 func (x *GetJobHistoryResponse) Reset() {
 	*x = GetJobHistoryResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2458,7 +2724,7 @@ func (x *GetJobHistoryResponse) String() string {
 func (*GetJobHistoryResponse) ProtoMessage() {}
 
 func (x *GetJobHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[24]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2471,7 +2737,7 @@ func (x *GetJobHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetJobHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *GetJobHistoryResponse) GetStages() []*JobStage {
@@ -2507,7 +2773,7 @@ type JobStage struct {
 
 func (x *JobStage) Reset() {
 	*x = JobStage{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2519,7 +2785,7 @@ func (x *JobStage) String() string {
 func (*JobStage) ProtoMessage() {}
 
 func (x *JobStage) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[25]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2532,7 +2798,7 @@ func (x *JobStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobStage.ProtoReflect.Descriptor instead.
 func (*JobStage) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *JobStage) GetHandle() *Handle {
@@ -2587,7 +2853,7 @@ type ListFinishedJobsRequest struct {
 
 func (x *ListFinishedJobsRequest) Reset() {
 	*x = ListFinishedJobsRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2865,7 @@ func (x *ListFinishedJobsRequest) String() string {
 func (*ListFinishedJobsRequest) ProtoMessage() {}
 
 func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[26]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2878,7 @@ func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListFinishedJobsRequest) GetQueue() string {
@@ -2664,7 +2930,7 @@ type ListFinishedJobsResponse struct {
 
 func (x *ListFinishedJobsResponse) Reset() {
 	*x = ListFinishedJobsResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2942,7 @@ func (x *ListFinishedJobsResponse) String() string {
 func (*ListFinishedJobsResponse) ProtoMessage() {}
 
 func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[27]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2955,7 @@ func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{27}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListFinishedJobsResponse) GetJobs() []*FinishedJob {
@@ -2753,7 +3019,7 @@ type FinishedJob struct {
 
 func (x *FinishedJob) Reset() {
 	*x = FinishedJob{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +3031,7 @@ func (x *FinishedJob) String() string {
 func (*FinishedJob) ProtoMessage() {}
 
 func (x *FinishedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[28]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +3044,7 @@ func (x *FinishedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedJob.ProtoReflect.Descriptor instead.
 func (*FinishedJob) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{28}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FinishedJob) GetEnding() *HistoryEvent {
@@ -2831,7 +3097,7 @@ type ListErrorGroupsRequest struct {
 
 func (x *ListErrorGroupsRequest) Reset() {
 	*x = ListErrorGroupsRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +3109,7 @@ func (x *ListErrorGroupsRequest) String() string {
 func (*ListErrorGroupsRequest) ProtoMessage() {}
 
 func (x *ListErrorGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[29]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +3122,7 @@ func (x *ListErrorGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErrorGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListErrorGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{29}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListErrorGroupsRequest) GetQueue() string {
@@ -2901,7 +3167,7 @@ type ListErrorGroupsResponse struct {
 
 func (x *ListErrorGroupsResponse) Reset() {
 	*x = ListErrorGroupsResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3179,7 @@ func (x *ListErrorGroupsResponse) String() string {
 func (*ListErrorGroupsResponse) ProtoMessage() {}
 
 func (x *ListErrorGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[30]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3192,7 @@ func (x *ListErrorGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErrorGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListErrorGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{30}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListErrorGroupsResponse) GetDone() bool {
@@ -2992,7 +3258,7 @@ type ErrorGroup struct {
 
 func (x *ErrorGroup) Reset() {
 	*x = ErrorGroup{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3004,7 +3270,7 @@ func (x *ErrorGroup) String() string {
 func (*ErrorGroup) ProtoMessage() {}
 
 func (x *ErrorGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[31]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3017,7 +3283,7 @@ func (x *ErrorGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorGroup.ProtoReflect.Descriptor instead.
 func (*ErrorGroup) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{31}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ErrorGroup) GetQueue() string {
@@ -3093,7 +3359,7 @@ type HistoryEvent struct {
 
 func (x *HistoryEvent) Reset() {
 	*x = HistoryEvent{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3371,7 @@ func (x *HistoryEvent) String() string {
 func (*HistoryEvent) ProtoMessage() {}
 
 func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[32]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3384,7 @@ func (x *HistoryEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEvent.ProtoReflect.Descriptor instead.
 func (*HistoryEvent) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{32}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HistoryEvent) GetKind() HistoryEventKind {
@@ -3215,7 +3481,7 @@ type BrowseMessagesRequest struct {
 
 func (x *BrowseMessagesRequest) Reset() {
 	*x = BrowseMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3227,7 +3493,7 @@ func (x *BrowseMessagesRequest) String() string {
 func (*BrowseMessagesRequest) ProtoMessage() {}
 
 func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[33]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3240,7 +3506,7 @@ func (x *BrowseMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesRequest.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{33}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *BrowseMessagesRequest) GetQueue() string {
@@ -3301,7 +3567,7 @@ type BrowseMessagesResponse struct {
 
 func (x *BrowseMessagesResponse) Reset() {
 	*x = BrowseMessagesResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3313,7 +3579,7 @@ func (x *BrowseMessagesResponse) String() string {
 func (*BrowseMessagesResponse) ProtoMessage() {}
 
 func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[34]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3326,7 +3592,7 @@ func (x *BrowseMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseMessagesResponse.ProtoReflect.Descriptor instead.
 func (*BrowseMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{34}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BrowseMessagesResponse) GetMessages() []*StoredMessage {
@@ -3358,7 +3624,7 @@ type ExportMessagesRequest struct {
 
 func (x *ExportMessagesRequest) Reset() {
 	*x = ExportMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3370,7 +3636,7 @@ func (x *ExportMessagesRequest) String() string {
 func (*ExportMessagesRequest) ProtoMessage() {}
 
 func (x *ExportMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[35]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3383,7 +3649,7 @@ func (x *ExportMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ExportMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{35}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ExportMessagesRequest) GetQueue() string {
@@ -3421,7 +3687,7 @@ type ExportMessagesResponse struct {
 
 func (x *ExportMessagesResponse) Reset() {
 	*x = ExportMessagesResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3699,7 @@ func (x *ExportMessagesResponse) String() string {
 func (*ExportMessagesResponse) ProtoMessage() {}
 
 func (x *ExportMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[36]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3446,7 +3712,7 @@ func (x *ExportMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ExportMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{36}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ExportMessagesResponse) GetMessages() []*ExportedMessage {
@@ -3493,7 +3759,7 @@ type ExportedMessage struct {
 
 func (x *ExportedMessage) Reset() {
 	*x = ExportedMessage{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3771,7 @@ func (x *ExportedMessage) String() string {
 func (*ExportedMessage) ProtoMessage() {}
 
 func (x *ExportedMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[37]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3784,7 @@ func (x *ExportedMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedMessage.ProtoReflect.Descriptor instead.
 func (*ExportedMessage) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ExportedMessage) GetPublish() *PublishMessage {
@@ -3600,7 +3866,7 @@ type SearchMessagesRequest struct {
 
 func (x *SearchMessagesRequest) Reset() {
 	*x = SearchMessagesRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3612,7 +3878,7 @@ func (x *SearchMessagesRequest) String() string {
 func (*SearchMessagesRequest) ProtoMessage() {}
 
 func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[38]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3625,7 +3891,7 @@ func (x *SearchMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchMessagesRequest.ProtoReflect.Descriptor instead.
 func (*SearchMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SearchMessagesRequest) GetQueue() string {
@@ -3679,7 +3945,7 @@ type SearchProgress struct {
 
 func (x *SearchProgress) Reset() {
 	*x = SearchProgress{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3691,7 +3957,7 @@ func (x *SearchProgress) String() string {
 func (*SearchProgress) ProtoMessage() {}
 
 func (x *SearchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[39]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +3970,7 @@ func (x *SearchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchProgress.ProtoReflect.Descriptor instead.
 func (*SearchProgress) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{39}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SearchProgress) GetMessages() []*StoredMessage {
@@ -3790,7 +4056,7 @@ type ForecastRequest struct {
 
 func (x *ForecastRequest) Reset() {
 	*x = ForecastRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3802,7 +4068,7 @@ func (x *ForecastRequest) String() string {
 func (*ForecastRequest) ProtoMessage() {}
 
 func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[40]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3815,7 +4081,7 @@ func (x *ForecastRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastRequest.ProtoReflect.Descriptor instead.
 func (*ForecastRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{40}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ForecastRequest) GetQueue() string {
@@ -3847,7 +4113,7 @@ type ForecastResponse struct {
 
 func (x *ForecastResponse) Reset() {
 	*x = ForecastResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3859,7 +4125,7 @@ func (x *ForecastResponse) String() string {
 func (*ForecastResponse) ProtoMessage() {}
 
 func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[41]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3872,7 +4138,7 @@ func (x *ForecastResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForecastResponse.ProtoReflect.Descriptor instead.
 func (*ForecastResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{41}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ForecastResponse) GetCounts() *QueueCounts {
@@ -3919,7 +4185,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3931,7 +4197,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[42]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3944,7 +4210,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{42}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Due) GetHorizonMs() int64 {
@@ -3995,7 +4261,7 @@ type GetTimelineRequest struct {
 
 func (x *GetTimelineRequest) Reset() {
 	*x = GetTimelineRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4273,7 @@ func (x *GetTimelineRequest) String() string {
 func (*GetTimelineRequest) ProtoMessage() {}
 
 func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[43]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4286,7 @@ func (x *GetTimelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineRequest.ProtoReflect.Descriptor instead.
 func (*GetTimelineRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{43}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetTimelineRequest) GetQueue() string {
@@ -4085,7 +4351,7 @@ type GetTimelineResponse struct {
 
 func (x *GetTimelineResponse) Reset() {
 	*x = GetTimelineResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4363,7 @@ func (x *GetTimelineResponse) String() string {
 func (*GetTimelineResponse) ProtoMessage() {}
 
 func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[44]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4376,7 @@ func (x *GetTimelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTimelineResponse.ProtoReflect.Descriptor instead.
 func (*GetTimelineResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{44}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetTimelineResponse) GetNowMs() int64 {
@@ -4195,7 +4461,7 @@ type TimelineBucket struct {
 
 func (x *TimelineBucket) Reset() {
 	*x = TimelineBucket{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[45]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4207,7 +4473,7 @@ func (x *TimelineBucket) String() string {
 func (*TimelineBucket) ProtoMessage() {}
 
 func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[45]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4220,7 +4486,7 @@ func (x *TimelineBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineBucket.ProtoReflect.Descriptor instead.
 func (*TimelineBucket) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{45}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TimelineBucket) GetMessages() uint64 {
@@ -4271,7 +4537,7 @@ type TimelineQueue struct {
 
 func (x *TimelineQueue) Reset() {
 	*x = TimelineQueue{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[46]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4283,7 +4549,7 @@ func (x *TimelineQueue) String() string {
 func (*TimelineQueue) ProtoMessage() {}
 
 func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[46]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4296,7 +4562,7 @@ func (x *TimelineQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineQueue.ProtoReflect.Descriptor instead.
 func (*TimelineQueue) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{46}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TimelineQueue) GetName() string {
@@ -4326,7 +4592,7 @@ type GetOutcomeRequest struct {
 
 func (x *GetOutcomeRequest) Reset() {
 	*x = GetOutcomeRequest{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[47]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4338,7 +4604,7 @@ func (x *GetOutcomeRequest) String() string {
 func (*GetOutcomeRequest) ProtoMessage() {}
 
 func (x *GetOutcomeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[47]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4351,7 +4617,7 @@ func (x *GetOutcomeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOutcomeRequest.ProtoReflect.Descriptor instead.
 func (*GetOutcomeRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{47}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetOutcomeRequest) GetProducerId() string {
@@ -4386,7 +4652,7 @@ type GetOutcomeResponse struct {
 
 func (x *GetOutcomeResponse) Reset() {
 	*x = GetOutcomeResponse{}
-	mi := &file_dwell_v1_inventory_proto_msgTypes[48]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4398,7 +4664,7 @@ func (x *GetOutcomeResponse) String() string {
 func (*GetOutcomeResponse) ProtoMessage() {}
 
 func (x *GetOutcomeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_inventory_proto_msgTypes[48]
+	mi := &file_dwell_v1_inventory_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4411,7 +4677,7 @@ func (x *GetOutcomeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOutcomeResponse.ProtoReflect.Descriptor instead.
 func (*GetOutcomeResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{48}
+	return file_dwell_v1_inventory_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetOutcomeResponse) GetOutcome() isGetOutcomeResponse_Outcome {
@@ -4477,7 +4743,7 @@ var File_dwell_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\n" +
-	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xd5\x01\n" +
+	"\x18dwell/v1/inventory.proto\x12\bdwell.v1\x1a\x15dwell/v1/errors.proto\x1a\x16dwell/v1/message.proto\x1a\x17dwell/v1/messages.proto\"\xd5\x01\n" +
 	"\x06Target\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x123\n" +
 	"\tsequences\x18\x02 \x01(\v2\x13.dwell.v1.SequencesH\x00R\tsequences\x12\x1f\n" +
@@ -4533,7 +4799,21 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x12%\n" +
 	"\x04time\x18\x03 \x01(\v2\x11.dwell.v1.NewTimeR\x04time\x126\n" +
 	"\bproducer\x18\n" +
-	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"z\n" +
+	" \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"M\n" +
+	"\x12MutateBatchRequest\x127\n" +
+	"\tmutations\x18\x01 \x03(\v2\x19.dwell.v1.BatchedMutationR\tmutations\"\x8e\x01\n" +
+	"\x0fBatchedMutation\x121\n" +
+	"\x06recall\x18\x01 \x01(\v2\x17.dwell.v1.RecallRequestH\x00R\x06recall\x12=\n" +
+	"\n" +
+	"reschedule\x18\x02 \x01(\v2\x1b.dwell.v1.RescheduleRequestH\x00R\n" +
+	"rescheduleB\t\n" +
+	"\arequest\"H\n" +
+	"\x13MutateBatchResponse\x121\n" +
+	"\aresults\x18\x01 \x03(\v2\x17.dwell.v1.BatchedResultR\aresults\"\x83\x01\n" +
+	"\rBatchedResult\x128\n" +
+	"\bresponse\x18\x01 \x01(\v2\x1a.dwell.v1.MutationResponseH\x00R\bresponse\x12-\n" +
+	"\arefused\x18\x02 \x01(\v2\x11.dwell.v1.FailureH\x00R\arefusedB\t\n" +
+	"\aoutcome\"z\n" +
 	"\x10ExpireNowRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
 	"\bproducer\x18\n" +
@@ -4864,11 +5144,12 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x14CALENDAR_UNIT_MINUTE\x10\x01\x12\x16\n" +
 	"\x12CALENDAR_UNIT_HOUR\x10\x02\x12\x15\n" +
 	"\x11CALENDAR_UNIT_DAY\x10\x03\x12\x17\n" +
-	"\x13CALENDAR_UNIT_MONTH\x10\x042\x94\f\n" +
+	"\x13CALENDAR_UNIT_MONTH\x10\x042\xe0\f\n" +
 	"\tInventory\x12=\n" +
 	"\x06Recall\x12\x17.dwell.v1.RecallRequest\x1a\x1a.dwell.v1.MutationResponse\x12E\n" +
 	"\n" +
-	"Reschedule\x12\x1b.dwell.v1.RescheduleRequest\x1a\x1a.dwell.v1.MutationResponse\x12C\n" +
+	"Reschedule\x12\x1b.dwell.v1.RescheduleRequest\x1a\x1a.dwell.v1.MutationResponse\x12J\n" +
+	"\vMutateBatch\x12\x1c.dwell.v1.MutateBatchRequest\x1a\x1d.dwell.v1.MutateBatchResponse\x12C\n" +
 	"\tExpireNow\x12\x1a.dwell.v1.ExpireNowRequest\x1a\x1a.dwell.v1.MutationResponse\x12;\n" +
 	"\x05Retry\x12\x16.dwell.v1.RetryRequest\x1a\x1a.dwell.v1.MutationResponse\x12G\n" +
 	"\n" +
@@ -4905,7 +5186,7 @@ func file_dwell_v1_inventory_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_dwell_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_dwell_v1_inventory_proto_goTypes = []any{
 	(MutationOutcome)(0),              // 0: dwell.v1.MutationOutcome
 	(HistoryGap)(0),                   // 1: dwell.v1.HistoryGap
@@ -4919,170 +5200,183 @@ var file_dwell_v1_inventory_proto_goTypes = []any{
 	(*NewTime)(nil),                   // 9: dwell.v1.NewTime
 	(*RecallRequest)(nil),             // 10: dwell.v1.RecallRequest
 	(*RescheduleRequest)(nil),         // 11: dwell.v1.RescheduleRequest
-	(*ExpireNowRequest)(nil),          // 12: dwell.v1.ExpireNowRequest
-	(*RetryRequest)(nil),              // 13: dwell.v1.RetryRequest
-	(*RecallMatchingRequest)(nil),     // 14: dwell.v1.RecallMatchingRequest
-	(*RescheduleMatchingRequest)(nil), // 15: dwell.v1.RescheduleMatchingRequest
-	(*ExpireMatchingRequest)(nil),     // 16: dwell.v1.ExpireMatchingRequest
-	(*RetryMatchingRequest)(nil),      // 17: dwell.v1.RetryMatchingRequest
-	(*MoveMatchingRequest)(nil),       // 18: dwell.v1.MoveMatchingRequest
-	(*MutationResponse)(nil),          // 19: dwell.v1.MutationResponse
-	(*MutationResult)(nil),            // 20: dwell.v1.MutationResult
-	(*MutationProgress)(nil),          // 21: dwell.v1.MutationProgress
-	(*StoredMessage)(nil),             // 22: dwell.v1.StoredMessage
-	(*LastFailure)(nil),               // 23: dwell.v1.LastFailure
-	(*GetMessageRequest)(nil),         // 24: dwell.v1.GetMessageRequest
-	(*GetMessageResponse)(nil),        // 25: dwell.v1.GetMessageResponse
-	(*GetHistoryRequest)(nil),         // 26: dwell.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 27: dwell.v1.GetHistoryResponse
-	(*GetJobHistoryRequest)(nil),      // 28: dwell.v1.GetJobHistoryRequest
-	(*GetJobHistoryResponse)(nil),     // 29: dwell.v1.GetJobHistoryResponse
-	(*JobStage)(nil),                  // 30: dwell.v1.JobStage
-	(*ListFinishedJobsRequest)(nil),   // 31: dwell.v1.ListFinishedJobsRequest
-	(*ListFinishedJobsResponse)(nil),  // 32: dwell.v1.ListFinishedJobsResponse
-	(*FinishedJob)(nil),               // 33: dwell.v1.FinishedJob
-	(*ListErrorGroupsRequest)(nil),    // 34: dwell.v1.ListErrorGroupsRequest
-	(*ListErrorGroupsResponse)(nil),   // 35: dwell.v1.ListErrorGroupsResponse
-	(*ErrorGroup)(nil),                // 36: dwell.v1.ErrorGroup
-	(*HistoryEvent)(nil),              // 37: dwell.v1.HistoryEvent
-	(*BrowseMessagesRequest)(nil),     // 38: dwell.v1.BrowseMessagesRequest
-	(*BrowseMessagesResponse)(nil),    // 39: dwell.v1.BrowseMessagesResponse
-	(*ExportMessagesRequest)(nil),     // 40: dwell.v1.ExportMessagesRequest
-	(*ExportMessagesResponse)(nil),    // 41: dwell.v1.ExportMessagesResponse
-	(*ExportedMessage)(nil),           // 42: dwell.v1.ExportedMessage
-	(*SearchMessagesRequest)(nil),     // 43: dwell.v1.SearchMessagesRequest
-	(*SearchProgress)(nil),            // 44: dwell.v1.SearchProgress
-	(*ForecastRequest)(nil),           // 45: dwell.v1.ForecastRequest
-	(*ForecastResponse)(nil),          // 46: dwell.v1.ForecastResponse
-	(*Due)(nil),                       // 47: dwell.v1.Due
-	(*GetTimelineRequest)(nil),        // 48: dwell.v1.GetTimelineRequest
-	(*GetTimelineResponse)(nil),       // 49: dwell.v1.GetTimelineResponse
-	(*TimelineBucket)(nil),            // 50: dwell.v1.TimelineBucket
-	(*TimelineQueue)(nil),             // 51: dwell.v1.TimelineQueue
-	(*GetOutcomeRequest)(nil),         // 52: dwell.v1.GetOutcomeRequest
-	(*GetOutcomeResponse)(nil),        // 53: dwell.v1.GetOutcomeResponse
-	nil,                               // 54: dwell.v1.Filter.HeadersEntry
-	(*Handle)(nil),                    // 55: dwell.v1.Handle
-	(MessageState)(0),                 // 56: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 57: dwell.v1.ProducerSequence
-	(*Message)(nil),                   // 58: dwell.v1.Message
-	(*Death)(nil),                     // 59: dwell.v1.Death
-	(DeathReason)(0),                  // 60: dwell.v1.DeathReason
-	(*PublishMessage)(nil),            // 61: dwell.v1.PublishMessage
-	(*QueueCounts)(nil),               // 62: dwell.v1.QueueCounts
-	(*PublishResponse)(nil),           // 63: dwell.v1.PublishResponse
+	(*MutateBatchRequest)(nil),        // 12: dwell.v1.MutateBatchRequest
+	(*BatchedMutation)(nil),           // 13: dwell.v1.BatchedMutation
+	(*MutateBatchResponse)(nil),       // 14: dwell.v1.MutateBatchResponse
+	(*BatchedResult)(nil),             // 15: dwell.v1.BatchedResult
+	(*ExpireNowRequest)(nil),          // 16: dwell.v1.ExpireNowRequest
+	(*RetryRequest)(nil),              // 17: dwell.v1.RetryRequest
+	(*RecallMatchingRequest)(nil),     // 18: dwell.v1.RecallMatchingRequest
+	(*RescheduleMatchingRequest)(nil), // 19: dwell.v1.RescheduleMatchingRequest
+	(*ExpireMatchingRequest)(nil),     // 20: dwell.v1.ExpireMatchingRequest
+	(*RetryMatchingRequest)(nil),      // 21: dwell.v1.RetryMatchingRequest
+	(*MoveMatchingRequest)(nil),       // 22: dwell.v1.MoveMatchingRequest
+	(*MutationResponse)(nil),          // 23: dwell.v1.MutationResponse
+	(*MutationResult)(nil),            // 24: dwell.v1.MutationResult
+	(*MutationProgress)(nil),          // 25: dwell.v1.MutationProgress
+	(*StoredMessage)(nil),             // 26: dwell.v1.StoredMessage
+	(*LastFailure)(nil),               // 27: dwell.v1.LastFailure
+	(*GetMessageRequest)(nil),         // 28: dwell.v1.GetMessageRequest
+	(*GetMessageResponse)(nil),        // 29: dwell.v1.GetMessageResponse
+	(*GetHistoryRequest)(nil),         // 30: dwell.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 31: dwell.v1.GetHistoryResponse
+	(*GetJobHistoryRequest)(nil),      // 32: dwell.v1.GetJobHistoryRequest
+	(*GetJobHistoryResponse)(nil),     // 33: dwell.v1.GetJobHistoryResponse
+	(*JobStage)(nil),                  // 34: dwell.v1.JobStage
+	(*ListFinishedJobsRequest)(nil),   // 35: dwell.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil),  // 36: dwell.v1.ListFinishedJobsResponse
+	(*FinishedJob)(nil),               // 37: dwell.v1.FinishedJob
+	(*ListErrorGroupsRequest)(nil),    // 38: dwell.v1.ListErrorGroupsRequest
+	(*ListErrorGroupsResponse)(nil),   // 39: dwell.v1.ListErrorGroupsResponse
+	(*ErrorGroup)(nil),                // 40: dwell.v1.ErrorGroup
+	(*HistoryEvent)(nil),              // 41: dwell.v1.HistoryEvent
+	(*BrowseMessagesRequest)(nil),     // 42: dwell.v1.BrowseMessagesRequest
+	(*BrowseMessagesResponse)(nil),    // 43: dwell.v1.BrowseMessagesResponse
+	(*ExportMessagesRequest)(nil),     // 44: dwell.v1.ExportMessagesRequest
+	(*ExportMessagesResponse)(nil),    // 45: dwell.v1.ExportMessagesResponse
+	(*ExportedMessage)(nil),           // 46: dwell.v1.ExportedMessage
+	(*SearchMessagesRequest)(nil),     // 47: dwell.v1.SearchMessagesRequest
+	(*SearchProgress)(nil),            // 48: dwell.v1.SearchProgress
+	(*ForecastRequest)(nil),           // 49: dwell.v1.ForecastRequest
+	(*ForecastResponse)(nil),          // 50: dwell.v1.ForecastResponse
+	(*Due)(nil),                       // 51: dwell.v1.Due
+	(*GetTimelineRequest)(nil),        // 52: dwell.v1.GetTimelineRequest
+	(*GetTimelineResponse)(nil),       // 53: dwell.v1.GetTimelineResponse
+	(*TimelineBucket)(nil),            // 54: dwell.v1.TimelineBucket
+	(*TimelineQueue)(nil),             // 55: dwell.v1.TimelineQueue
+	(*GetOutcomeRequest)(nil),         // 56: dwell.v1.GetOutcomeRequest
+	(*GetOutcomeResponse)(nil),        // 57: dwell.v1.GetOutcomeResponse
+	nil,                               // 58: dwell.v1.Filter.HeadersEntry
+	(*Handle)(nil),                    // 59: dwell.v1.Handle
+	(MessageState)(0),                 // 60: dwell.v1.MessageState
+	(*ProducerSequence)(nil),          // 61: dwell.v1.ProducerSequence
+	(*Failure)(nil),                   // 62: dwell.v1.Failure
+	(*Message)(nil),                   // 63: dwell.v1.Message
+	(*Death)(nil),                     // 64: dwell.v1.Death
+	(DeathReason)(0),                  // 65: dwell.v1.DeathReason
+	(*PublishMessage)(nil),            // 66: dwell.v1.PublishMessage
+	(*QueueCounts)(nil),               // 67: dwell.v1.QueueCounts
+	(*PublishResponse)(nil),           // 68: dwell.v1.PublishResponse
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	6,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
 	8,  // 1: dwell.v1.Selection.filter:type_name -> dwell.v1.Filter
-	55, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
-	56, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
-	54, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
+	59, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
+	60, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
+	58, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
 	5,  // 5: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	57, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	61, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
 	5,  // 7: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
 	9,  // 8: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	57, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
-	5,  // 10: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	57, // 11: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
-	5,  // 12: dwell.v1.RetryRequest.target:type_name -> dwell.v1.Target
-	57, // 13: dwell.v1.RetryRequest.producer:type_name -> dwell.v1.ProducerSequence
-	7,  // 14: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 15: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
-	9,  // 16: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
-	7,  // 17: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 18: dwell.v1.RetryMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 19: dwell.v1.MoveMatchingRequest.selection:type_name -> dwell.v1.Selection
-	20, // 20: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	55, // 21: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
-	0,  // 22: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	55, // 23: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	56, // 24: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	58, // 25: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	59, // 26: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
-	23, // 27: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
-	60, // 28: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
-	22, // 29: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
-	22, // 30: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
-	37, // 31: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
-	30, // 32: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
-	55, // 33: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
-	56, // 34: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
-	37, // 35: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
-	1,  // 36: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
-	23, // 37: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
-	3,  // 38: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
-	33, // 39: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
-	37, // 40: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
-	56, // 41: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
-	36, // 42: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
-	23, // 43: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
-	3,  // 44: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
-	2,  // 45: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	56, // 46: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
-	8,  // 47: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
-	22, // 48: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	8,  // 49: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
-	42, // 50: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
-	61, // 51: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
-	56, // 52: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
-	8,  // 53: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
-	22, // 54: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
-	62, // 55: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
-	62, // 56: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	47, // 57: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	4,  // 58: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
-	50, // 59: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	51, // 60: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	62, // 61: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	4,  // 62: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
-	63, // 63: dwell.v1.GetOutcomeResponse.published:type_name -> dwell.v1.PublishResponse
-	19, // 64: dwell.v1.GetOutcomeResponse.mutated:type_name -> dwell.v1.MutationResponse
-	10, // 65: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	11, // 66: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	12, // 67: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	13, // 68: dwell.v1.Inventory.Retry:input_type -> dwell.v1.RetryRequest
-	52, // 69: dwell.v1.Inventory.GetOutcome:input_type -> dwell.v1.GetOutcomeRequest
-	14, // 70: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	15, // 71: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	16, // 72: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	17, // 73: dwell.v1.Inventory.RetryMatching:input_type -> dwell.v1.RetryMatchingRequest
-	18, // 74: dwell.v1.Inventory.MoveMatching:input_type -> dwell.v1.MoveMatchingRequest
-	24, // 75: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	26, // 76: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	28, // 77: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
-	31, // 78: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
-	34, // 79: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
-	38, // 80: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	40, // 81: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
-	43, // 82: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
-	45, // 83: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	48, // 84: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	19, // 85: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	19, // 86: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	19, // 87: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	19, // 88: dwell.v1.Inventory.Retry:output_type -> dwell.v1.MutationResponse
-	53, // 89: dwell.v1.Inventory.GetOutcome:output_type -> dwell.v1.GetOutcomeResponse
-	21, // 90: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	21, // 91: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	21, // 92: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	21, // 93: dwell.v1.Inventory.RetryMatching:output_type -> dwell.v1.MutationProgress
-	21, // 94: dwell.v1.Inventory.MoveMatching:output_type -> dwell.v1.MutationProgress
-	25, // 95: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	27, // 96: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	29, // 97: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
-	32, // 98: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
-	35, // 99: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
-	39, // 100: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	41, // 101: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
-	44, // 102: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
-	46, // 103: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	49, // 104: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	85, // [85:105] is the sub-list for method output_type
-	65, // [65:85] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	61, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	13, // 10: dwell.v1.MutateBatchRequest.mutations:type_name -> dwell.v1.BatchedMutation
+	10, // 11: dwell.v1.BatchedMutation.recall:type_name -> dwell.v1.RecallRequest
+	11, // 12: dwell.v1.BatchedMutation.reschedule:type_name -> dwell.v1.RescheduleRequest
+	15, // 13: dwell.v1.MutateBatchResponse.results:type_name -> dwell.v1.BatchedResult
+	23, // 14: dwell.v1.BatchedResult.response:type_name -> dwell.v1.MutationResponse
+	62, // 15: dwell.v1.BatchedResult.refused:type_name -> dwell.v1.Failure
+	5,  // 16: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
+	61, // 17: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	5,  // 18: dwell.v1.RetryRequest.target:type_name -> dwell.v1.Target
+	61, // 19: dwell.v1.RetryRequest.producer:type_name -> dwell.v1.ProducerSequence
+	7,  // 20: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 21: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
+	9,  // 22: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
+	7,  // 23: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 24: dwell.v1.RetryMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 25: dwell.v1.MoveMatchingRequest.selection:type_name -> dwell.v1.Selection
+	24, // 26: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
+	59, // 27: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	0,  // 28: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
+	59, // 29: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	60, // 30: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	63, // 31: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	64, // 32: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	27, // 33: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
+	65, // 34: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
+	26, // 35: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
+	26, // 36: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
+	41, // 37: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
+	34, // 38: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
+	59, // 39: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
+	60, // 40: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
+	41, // 41: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
+	1,  // 42: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
+	27, // 43: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
+	3,  // 44: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
+	37, // 45: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
+	41, // 46: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
+	60, // 47: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
+	40, // 48: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
+	27, // 49: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
+	3,  // 50: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
+	2,  // 51: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
+	60, // 52: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	8,  // 53: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
+	26, // 54: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
+	8,  // 55: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
+	46, // 56: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
+	66, // 57: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
+	60, // 58: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
+	8,  // 59: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
+	26, // 60: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
+	67, // 61: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
+	67, // 62: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	51, // 63: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	4,  // 64: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
+	54, // 65: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	55, // 66: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	67, // 67: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	4,  // 68: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
+	68, // 69: dwell.v1.GetOutcomeResponse.published:type_name -> dwell.v1.PublishResponse
+	23, // 70: dwell.v1.GetOutcomeResponse.mutated:type_name -> dwell.v1.MutationResponse
+	10, // 71: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	11, // 72: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	12, // 73: dwell.v1.Inventory.MutateBatch:input_type -> dwell.v1.MutateBatchRequest
+	16, // 74: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	17, // 75: dwell.v1.Inventory.Retry:input_type -> dwell.v1.RetryRequest
+	56, // 76: dwell.v1.Inventory.GetOutcome:input_type -> dwell.v1.GetOutcomeRequest
+	18, // 77: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	19, // 78: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	20, // 79: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	21, // 80: dwell.v1.Inventory.RetryMatching:input_type -> dwell.v1.RetryMatchingRequest
+	22, // 81: dwell.v1.Inventory.MoveMatching:input_type -> dwell.v1.MoveMatchingRequest
+	28, // 82: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	30, // 83: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	32, // 84: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
+	35, // 85: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
+	38, // 86: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
+	42, // 87: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	44, // 88: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
+	47, // 89: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
+	49, // 90: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	52, // 91: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	23, // 92: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	23, // 93: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	14, // 94: dwell.v1.Inventory.MutateBatch:output_type -> dwell.v1.MutateBatchResponse
+	23, // 95: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	23, // 96: dwell.v1.Inventory.Retry:output_type -> dwell.v1.MutationResponse
+	57, // 97: dwell.v1.Inventory.GetOutcome:output_type -> dwell.v1.GetOutcomeResponse
+	25, // 98: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	25, // 99: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	25, // 100: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	25, // 101: dwell.v1.Inventory.RetryMatching:output_type -> dwell.v1.MutationProgress
+	25, // 102: dwell.v1.Inventory.MoveMatching:output_type -> dwell.v1.MutationProgress
+	29, // 103: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	31, // 104: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	33, // 105: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
+	36, // 106: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
+	39, // 107: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
+	43, // 108: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	45, // 109: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
+	48, // 110: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
+	50, // 111: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	53, // 112: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	92, // [92:113] is the sub-list for method output_type
+	71, // [71:92] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }
@@ -5090,6 +5384,7 @@ func file_dwell_v1_inventory_proto_init() {
 	if File_dwell_v1_inventory_proto != nil {
 		return
 	}
+	file_dwell_v1_errors_proto_init()
 	file_dwell_v1_message_proto_init()
 	file_dwell_v1_messages_proto_init()
 	file_dwell_v1_inventory_proto_msgTypes[0].OneofWrappers = []any{
@@ -5101,8 +5396,16 @@ func file_dwell_v1_inventory_proto_init() {
 		(*NewTime_DelayMs)(nil),
 		(*NewTime_DueAtMs)(nil),
 	}
-	file_dwell_v1_inventory_proto_msgTypes[43].OneofWrappers = []any{}
-	file_dwell_v1_inventory_proto_msgTypes[48].OneofWrappers = []any{
+	file_dwell_v1_inventory_proto_msgTypes[8].OneofWrappers = []any{
+		(*BatchedMutation_Recall)(nil),
+		(*BatchedMutation_Reschedule)(nil),
+	}
+	file_dwell_v1_inventory_proto_msgTypes[10].OneofWrappers = []any{
+		(*BatchedResult_Response)(nil),
+		(*BatchedResult_Refused)(nil),
+	}
+	file_dwell_v1_inventory_proto_msgTypes[47].OneofWrappers = []any{}
+	file_dwell_v1_inventory_proto_msgTypes[52].OneofWrappers = []any{
 		(*GetOutcomeResponse_Published)(nil),
 		(*GetOutcomeResponse_Mutated)(nil),
 		(*GetOutcomeResponse_Refusal)(nil),
@@ -5113,7 +5416,7 @@ func file_dwell_v1_inventory_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_inventory_proto_rawDesc), len(file_dwell_v1_inventory_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   50,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Inventory_Recall_FullMethodName             = "/dwell.v1.Inventory/Recall"
 	Inventory_Reschedule_FullMethodName         = "/dwell.v1.Inventory/Reschedule"
+	Inventory_MutateBatch_FullMethodName        = "/dwell.v1.Inventory/MutateBatch"
 	Inventory_ExpireNow_FullMethodName          = "/dwell.v1.Inventory/ExpireNow"
 	Inventory_Retry_FullMethodName              = "/dwell.v1.Inventory/Retry"
 	Inventory_GetOutcome_FullMethodName         = "/dwell.v1.Inventory/GetOutcome"
@@ -75,6 +76,21 @@ type InventoryClient interface {
 	// The call fails with `FAILED_PRECONDITION` for a message in a delay queue, where it only waits to expire. A new due
 	// time would start its TTL again, so use `ExpireNow` to pass it on.
 	Reschedule(ctx context.Context, in *RescheduleRequest, opts ...grpc.CallOption) (*MutationResponse, error)
+	// Executes several recalls and reschedules in order, which is much faster than a call for each.
+	//
+	// The batch is not atomic. Each request is authorized, validated, deduplicated and audited like a call to `Recall` or
+	// `Reschedule`, and has its own result. Check each result even if the call succeeds.
+	//
+	// To make the batch idempotent, give its requests consecutive sequence numbers of one producer. If a request is
+	// invalid or unauthorized and a later one is not, the server skips its number as an empty `Messages.Transact` would,
+	// unless it sets `close_on_error` or `previous_position`. To withdraw a request from a retry, clear its `target`.
+	//
+	// Errors:
+	//
+	// - `INVALID_ARGUMENT`: The batch is empty or has too many requests. Nothing was changed.
+	// - `OUT_OF_RANGE`: The batch is larger than 128 KiB. Nothing was changed.
+	// - `UNAVAILABLE`, `RESOURCE_EXHAUSTED`: Any of the requests may have been applied. Retry the same batch.
+	MutateBatch(ctx context.Context, in *MutateBatchRequest, opts ...grpc.CallOption) (*MutateBatchResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(ctx context.Context, in *ExpireNowRequest, opts ...grpc.CallOption) (*MutationResponse, error)
 	// Runs failed jobs again, with all their attempts. A failed or retained message becomes ready in its own queue, and
@@ -239,6 +255,16 @@ func (c *inventoryClient) Reschedule(ctx context.Context, in *RescheduleRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MutationResponse)
 	err := c.cc.Invoke(ctx, Inventory_Reschedule_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *inventoryClient) MutateBatch(ctx context.Context, in *MutateBatchRequest, opts ...grpc.CallOption) (*MutateBatchResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MutateBatchResponse)
+	err := c.cc.Invoke(ctx, Inventory_MutateBatch_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -520,6 +546,21 @@ type InventoryServer interface {
 	// The call fails with `FAILED_PRECONDITION` for a message in a delay queue, where it only waits to expire. A new due
 	// time would start its TTL again, so use `ExpireNow` to pass it on.
 	Reschedule(context.Context, *RescheduleRequest) (*MutationResponse, error)
+	// Executes several recalls and reschedules in order, which is much faster than a call for each.
+	//
+	// The batch is not atomic. Each request is authorized, validated, deduplicated and audited like a call to `Recall` or
+	// `Reschedule`, and has its own result. Check each result even if the call succeeds.
+	//
+	// To make the batch idempotent, give its requests consecutive sequence numbers of one producer. If a request is
+	// invalid or unauthorized and a later one is not, the server skips its number as an empty `Messages.Transact` would,
+	// unless it sets `close_on_error` or `previous_position`. To withdraw a request from a retry, clear its `target`.
+	//
+	// Errors:
+	//
+	// - `INVALID_ARGUMENT`: The batch is empty or has too many requests. Nothing was changed.
+	// - `OUT_OF_RANGE`: The batch is larger than 128 KiB. Nothing was changed.
+	// - `UNAVAILABLE`, `RESOURCE_EXHAUSTED`: Any of the requests may have been applied. Retry the same batch.
+	MutateBatch(context.Context, *MutateBatchRequest) (*MutateBatchResponse, error)
 	// Expires scheduled or ready messages immediately. As with `Recall`, check each `outcome` even if the call succeeds.
 	ExpireNow(context.Context, *ExpireNowRequest) (*MutationResponse, error)
 	// Runs failed jobs again, with all their attempts. A failed or retained message becomes ready in its own queue, and
@@ -676,6 +717,9 @@ func (UnimplementedInventoryServer) Recall(context.Context, *RecallRequest) (*Mu
 func (UnimplementedInventoryServer) Reschedule(context.Context, *RescheduleRequest) (*MutationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reschedule not implemented")
 }
+func (UnimplementedInventoryServer) MutateBatch(context.Context, *MutateBatchRequest) (*MutateBatchResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MutateBatch not implemented")
+}
 func (UnimplementedInventoryServer) ExpireNow(context.Context, *ExpireNowRequest) (*MutationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ExpireNow not implemented")
 }
@@ -783,6 +827,24 @@ func _Inventory_Reschedule_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(InventoryServer).Reschedule(ctx, req.(*RescheduleRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Inventory_MutateBatch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MutateBatchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InventoryServer).MutateBatch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Inventory_MutateBatch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InventoryServer).MutateBatch(ctx, req.(*MutateBatchRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1076,6 +1138,10 @@ var Inventory_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Reschedule",
 			Handler:    _Inventory_Reschedule_Handler,
+		},
+		{
+			MethodName: "MutateBatch",
+			Handler:    _Inventory_MutateBatch_Handler,
 		},
 		{
 			MethodName: "ExpireNow",

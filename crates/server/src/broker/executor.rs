@@ -151,7 +151,29 @@ impl Executor {
         }
         // The predecessor may have been proposed by another leader, or on a stream.
         call.advance(sequence);
-        accepted(reply).map_err(|error| RequestError::Status(failure_of(error).with(SEQUENCE_USED, "true").into()))
+        accepted_from_durable(reply)
+    }
+
+    /// Commits commands in order, and appends their replies to `replies`. All are submitted before the first reply is
+    /// awaited, so that they share log entries.
+    ///
+    /// # Errors
+    /// Fails as described in [`Self::in_tenure`]. The commands without a reply may then still be applied.
+    pub async fn commit_all(&self, commands: Vec<Command>, replies: &mut Vec<Reply>) -> Result<(), RequestError> {
+        self.while_leader(async {
+            let mut submitted = Vec::with_capacity(commands.len());
+            for command in commands {
+                submitted.push(self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await);
+            }
+
+            for pending in submitted {
+                let reply = pending.wait().await?;
+                self.count_quota_refusal(&reply);
+                replies.push(reply);
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Returns the state of the producer with this scoped ID, if it is known.
@@ -169,18 +191,30 @@ impl Executor {
         &self,
         proposal: impl Future<Output = Result<Reply, ProposeError>>,
     ) -> Result<Reply, RequestError> {
+        let reply = self.while_leader(proposal).await?;
+        self.count_quota_refusal(&reply);
+        Ok(reply)
+    }
+
+    async fn while_leader<T>(
+        &self,
+        proposal: impl Future<Output = Result<T, ProposeError>>,
+    ) -> Result<T, RequestError> {
         let mut tenure = Tenure::current(&self.group.leadership);
-        let reply = tokio::select! {
+        let result = tokio::select! {
             biased;
-            reply = proposal => reply,
+            result = proposal => result,
             () = tenure.ended() => Err(ProposeError::Unknown("this node lost leadership during the request".into())),
             () = tokio::time::sleep(COMMIT_TIMEOUT) => Err(ProposeError::Unknown(format!("no majority answered{}", self.group.health().unreachable_suffix()))),
         };
-        if let Ok(Reply::Refused(Refusal::UserQuotaExceeded { good, .. })) = &reply {
+        Ok(result?)
+    }
+
+    fn count_quota_refusal(&self, reply: &Reply) {
+        if let Reply::Refused(Refusal::UserQuotaExceeded { good, .. }) = reply {
             // The text after the comma is an explanation for users and does not belong in the metric label.
             self.in_flight.count_refusal(good.split(',').next().unwrap_or(good));
         }
-        Ok(reply?)
     }
 
     /// Commits a command whose reply carries no data.
@@ -197,6 +231,16 @@ pub fn accepted(reply: Reply) -> Result<Reply, RequestError> {
     match reply {
         Reply::Refused(refusal) => Err(refusal.into()),
         reply => Ok(reply),
+    }
+}
+
+/// Like [`accepted`], for a command with a position. The error says whether the command has used up its sequence number.
+pub fn accepted_from_durable(reply: Reply) -> Result<Reply, RequestError> {
+    match reply {
+        Reply::Refused(refusal) if refusal.uses_sequence() => {
+            Err(RequestError::Status(failure_of(RequestError::from(refusal)).with(SEQUENCE_USED, "true").into()))
+        }
+        reply => accepted(reply),
     }
 }
 

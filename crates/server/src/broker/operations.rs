@@ -150,6 +150,8 @@ operations! {
         // Operations on stored messages. The recall permission also covers messages published by other users.
         RecallRequest => inventory.recall, Targeted, |it| recalled(it.target.as_ref());
         RescheduleRequest => inventory.reschedule, Targeted, |it| recalled(it.target.as_ref());
+        // The handler authorizes and audits each request in the batch as a call of its own.
+        MutateBatchRequest => inventory.mutate_batch, Status, |_| vec![User];
         ExpireNowRequest => inventory.expire_now, Targeted, |it| recalled(it.target.as_ref());
         RecallMatchingRequest => inventory.recall_matching, Change, |it| match &it.selection {
             Some(selection) if is_purge(selection) => vec![Purge(&selection.queue)],

@@ -37,8 +37,8 @@ pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};
 pub use history::{history_subject, job_outcomes};
 pub use inventory::{
-    Named, Scope, Selected, Wanted, browse, export, forecast, keeps_history, moved, new_time, retried, retried_target,
-    search, selection, sole_id, target, wanted,
+    Named, Scope, Selected, Wanted, batched_target, browse, export, forecast, keeps_history, moved, mutation_batch,
+    new_time, retried, retried_target, search, selection, sole_id, target, wanted,
 };
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_name, update_namespace};

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use dwell_proto::externalscaler::{GetMetricsRequest, ScaledObjectRef};
+use dwell_proto::v1::batched_mutation::Request as Batched;
 use dwell_proto::{metadata, v1};
 use dwell_server::Pusher;
 use http::uri::PathAndQuery;
@@ -17,7 +18,7 @@ use prost::Message as _;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::api::cluster::{Cluster, channel_from, follower, message, start_with};
+use crate::api::cluster::{Cluster, batch_of, channel_from, follower, message, start_with};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -131,13 +132,17 @@ impl Caller {
     }
 }
 
-/// Extracts the error from a streaming response that rejects one request but leaves the stream open.
+/// Extracts the error from a response that rejects one request on a stream, or the last one in a batch.
 fn refusal_within(method: &str, answer: &Bytes) -> Option<v1::Failure> {
     let answer = answer.clone();
     match method.rsplit('/').next()? {
         "PublishStream" => match v1::PublishStreamResponse::decode(answer).ok()?.outcome? {
             v1::publish_stream_response::Outcome::Refused(failure) => Some(failure),
             v1::publish_stream_response::Outcome::Confirmed(_) => None,
+        },
+        "MutateBatch" => match v1::MutateBatchResponse::decode(answer).ok()?.results.pop()?.outcome? {
+            v1::batched_result::Outcome::Refused(failure) => Some(failure),
+            v1::batched_result::Outcome::Response(_) => None,
         },
         "Consume" => match v1::ConsumeResponse::decode(answer).ok()?.response? {
             v1::consume_response::Response::Ended(ended) => ended.failure,
@@ -171,7 +176,7 @@ pub async fn add_user(root: &Caller, user: &str, administrator: bool, patterns: 
     add_user_with(root, user, administrator, permission).await;
 }
 
-async fn add_user_with(root: &Caller, user: &str, administrator: bool, permission: v1::Permission) {
+pub async fn add_user_with(root: &Caller, user: &str, administrator: bool, permission: v1::Permission) {
     let request =
         v1::AddUserRequest { user: user.into(), administrator, permission: Some(permission), ..Default::default() };
     add_requested_user(root, request).await;
@@ -272,6 +277,18 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         (
             "Inventory/Reschedule",
             v1::RescheduleRequest { target: target.clone(), ..Default::default() }.encode_to_vec(),
+            "m",
+        ),
+        (
+            "Inventory/MutateBatch",
+            batch_of([Batched::Recall(v1::RecallRequest { target: target.clone(), ..Default::default() })])
+                .encode_to_vec(),
+            "m",
+        ),
+        (
+            "Inventory/MutateBatch",
+            batch_of([Batched::Reschedule(v1::RescheduleRequest { target: target.clone(), ..Default::default() })])
+                .encode_to_vec(),
             "m",
         ),
         ("Inventory/Retry", v1::RetryRequest { target: target.clone(), ..Default::default() }.encode_to_vec(), "m"),

@@ -221,3 +221,8 @@ pub fn lease_of(delivery: &v1::Delivery) -> v1::Lease {
 pub fn bodies_of(deliveries: &[v1::Delivery]) -> Vec<&[u8]> {
     deliveries.iter().map(|delivery| &delivery.message.as_ref().unwrap().body[..]).collect()
 }
+
+pub fn batch_of(requests: impl IntoIterator<Item = v1::batched_mutation::Request>) -> v1::MutateBatchRequest {
+    let mutations = requests.into_iter().map(|request| v1::BatchedMutation { request: Some(request) });
+    v1::MutateBatchRequest { mutations: mutations.collect() }
+}

@@ -1,5 +1,6 @@
 //! Operations that inspect and mutate stored messages.
 
+mod batch;
 mod error_groups;
 mod export;
 mod finished_jobs;

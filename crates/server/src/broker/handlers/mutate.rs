@@ -8,7 +8,7 @@ use dwell_proto::v1::target::By;
 
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::MachineEnum as _;
-use crate::broker::error::RequestError;
+use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::Executor;
 use crate::broker::full_queue;
 use crate::broker::handlers::deliveries::handle_of;
@@ -56,22 +56,34 @@ impl Mutator {
         let producer = validate::producer(producer)?;
         let queue = named.queue.clone();
         let forgotten = named.forget_history.then(|| history_of(&named));
-        let command =
-            scoped_to(&call.principal, command(named, producer, mutation, call.caller.recall_pattern()).with_digest());
-        let mutating = self.executor.propose(call.pin(command)?);
+        let mutating = self.executor.propose(command_for(call, named, producer, mutation)?);
         let reply = forget::around(&self.executor, &call.caller, forgotten, mutating).await;
-        match full_queue::explained(&self.executor, &call.caller, reply).await? {
-            Reply::Mutated { outcomes, held, has_more, duplicate } => Ok(v1::MutationResponse {
-                mutated: outcomes
-                    .into_iter()
-                    .map(|outcome| mutated_of(&self.namespace, &queue, &held, outcome))
-                    .collect(),
-                has_more,
-                duplicate,
-            }),
-            _ => Err(RequestError::UnexpectedReply),
-        }
+        response_of(&self.namespace, &queue, full_queue::explained(&self.executor, &call.caller, reply).await?)
     }
+}
+
+/// Converts the reply to a mutation in `queue` to its API form.
+pub(super) fn response_of(
+    namespace: &Namespace,
+    queue: &str,
+    reply: Reply,
+) -> Result<v1::MutationResponse, RequestError> {
+    let Reply::Mutated { outcomes, held, has_more, duplicate } = reply else {
+        return Err(RequestError::UnexpectedReply);
+    };
+    let mutated = outcomes.into_iter().map(|outcome| mutated_of(namespace, queue, &held, outcome));
+    Ok(v1::MutationResponse { mutated: mutated.collect(), has_more, duplicate })
+}
+
+/// Returns the command that applies `mutation` on behalf of the caller.
+pub(super) fn command_for(
+    call: &CallContext,
+    named: Named,
+    producer: Option<ProducerSequence>,
+    mutation: Mutation,
+) -> Result<Command, Invalid> {
+    let command = command(named, producer, mutation, call.caller.recall_pattern()).with_digest();
+    call.pin(scoped_to(&call.principal, command))
 }
 
 fn history_of(Named { queue, by, .. }: &Named) -> ForgetHistory {
@@ -113,7 +125,7 @@ fn command(
     }
 }
 
-pub(super) fn mutated_of(
+fn mutated_of(
     namespace: &Namespace,
     queue: &str,
     held: &[HeldMessages],

@@ -9,7 +9,7 @@ use crate::broker::context::{CallContext, user_of};
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
-use crate::broker::handlers::mutate::mutated_of;
+use crate::broker::handlers::mutate::response_of;
 use crate::broker::handlers::publish::result_of;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
@@ -65,12 +65,8 @@ impl ProducersHandler {
                 });
                 Some(Outcome::Published(v1::PublishResponse { results: results.collect() }))
             }
-            Some(Reply::Mutated { outcomes, held, has_more, duplicate }) => {
-                let mutated = outcomes.into_iter().map(|outcome| mutated_of(&self.namespace, "", &held, outcome));
-                Some(Outcome::Mutated(v1::MutationResponse { mutated: mutated.collect(), has_more, duplicate }))
-            }
             Some(Reply::Refused(refusal)) => Some(Outcome::Refusal(refusal.to_string())),
-            Some(_) => return Err(RequestError::UnexpectedReply),
+            Some(reply) => Some(Outcome::Mutated(response_of(&self.namespace, "", reply)?)),
         };
         Ok(v1::GetOutcomeResponse { outcome })
     }

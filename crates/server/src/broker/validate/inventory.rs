@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dwell_machine as machine;
 use dwell_machine::limits::{BROWSE_PAGE_MAX, HORIZON_MS, HORIZONS_MAX, MUTATE_HANDLES_MAX};
+use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::new_time::Visible;
 use dwell_proto::v1::target::By;
@@ -91,6 +92,22 @@ pub fn retried_target(given: Option<v1::Target>) -> Checked<Named> {
     let named = target(given)?;
     if named.revoke {
         return invalid("target.revoke", "must not be set, because leased messages cannot be retried");
+    }
+    Ok(named)
+}
+
+/// Checks the number of requests in a batch.
+pub fn mutation_batch(request: &v1::MutateBatchRequest) -> Checked<()> {
+    // A retry of the batch needs the stored outcomes of all its requests.
+    const _: () = assert!(BATCHED_MUTATIONS_MAX as u64 <= dwell_machine::limits::PRODUCER_WINDOW);
+    count("mutations", request.mutations.len(), 1, BATCHED_MUTATIONS_MAX)
+}
+
+/// Like [`target`], for a request in a batch.
+pub fn batched_target(given: Option<v1::Target>) -> Checked<Named> {
+    let named = target(given)?;
+    if named.forget_history {
+        return invalid("target.forget_history", "must not be set in a batch; call `Recall` instead");
     }
     Ok(named)
 }

@@ -1,0 +1,155 @@
+//! Batches of recalls and reschedules. Each request becomes the command that its own call would propose.
+
+use std::time::Duration;
+
+use dwell_api::Operation;
+use dwell_machine::{Command, Mutation, ProducerSequence, Publish, Recall, Reply, Transact};
+use dwell_proto::v1;
+use dwell_proto::v1::batched_mutation::Request;
+use dwell_proto::v1::batched_result::Outcome;
+use prost::Name;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::InventoryHandler;
+use crate::admission::principal::fairness_key;
+use crate::audit::{CallAudit, Class};
+use crate::auth::requirements::PermissionRule;
+use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::error::{Invalid, RequestError};
+use crate::broker::executor::{accepted, accepted_from_durable};
+use crate::broker::handlers::mutate::{command_for, response_of};
+use crate::broker::validate;
+use crate::status::failure_of;
+
+/// A request of a batch that has been authorized and validated.
+struct Item {
+    audit: CallAudit,
+    /// The name of the queue, or the reason why the request was rejected.
+    queue: Result<String, Status>,
+    /// The request's command. For a rejected request, it only skips the sequence number.
+    command: Option<Command>,
+    is_durable: bool,
+}
+
+impl InventoryHandler {
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), mutations = request.mutations.len()))]
+    pub async fn mutate_batch(
+        &self,
+        call: &CallContext,
+        request: v1::MutateBatchRequest,
+    ) -> Result<v1::MutateBatchResponse, RequestError> {
+        validate::mutation_batch(&request)?;
+        let mut items: Vec<Item> = request.mutations.into_iter().map(|mutation| self.item(call, mutation)).collect();
+
+        // Numbers are skipped only for the sake of later requests. A user without permissions thus proposes nothing.
+        for item in items.iter_mut().rev().take_while(|item| item.queue.is_err()) {
+            item.command = None;
+        }
+        let has_command: Vec<bool> = items.iter().map(|item| item.command.is_some()).collect();
+        let mut commands: Vec<Command> = items.iter_mut().filter_map(|item| item.command.take()).collect();
+        mark_pipelined(&mut commands);
+
+        self.pace_rejections(call, items.iter().filter(|item| item.queue.is_err()).count()).await;
+        let mut replies = Vec::with_capacity(commands.len());
+        let interruption = self.executor.commit_all(commands, &mut replies).await.err().map(Status::from);
+
+        let mut replies = replies.into_iter();
+        let mut results = Vec::with_capacity(items.len());
+        for (item, has_command) in items.into_iter().zip(has_command) {
+            let reply = if has_command { replies.next() } else { None };
+            let reply = reply.ok_or_else(|| interruption.clone().map_or(RequestError::UnexpectedReply, Into::into));
+            results.push(self.conclude(item, reply));
+        }
+        interruption.map_or(Ok(v1::MutateBatchResponse { results }), |status| Err(status.into()))
+    }
+
+    fn item(&self, call: &CallContext, mutation: v1::BatchedMutation) -> Item {
+        let (audit, verdict, target, producer, mutation) = match mutation.request {
+            Some(Request::Recall(request)) => {
+                let (audit, verdict) = authorize(call, &request);
+                (audit, verdict, request.target, request.producer, Ok(Mutation::Recall(Recall {})))
+            }
+            Some(Request::Reschedule(request)) => {
+                let (audit, verdict) = authorize(call, &request);
+                (audit, verdict, request.target, request.producer, self.reschedule_mutation(request.time))
+            }
+            None => {
+                let invalid = Invalid { field: "request".into(), problem: "must be set".into() };
+                (CallAudit::default(), Ok(()), None, None, Err(invalid.into()))
+            }
+        };
+        let is_durable = producer.as_ref().is_some_and(|producer| !producer.position.is_empty());
+        let producer = validate::producer(producer);
+
+        let prepare = || -> Result<(String, Command), RequestError> {
+            verdict?;
+            let mutation = mutation?;
+            let named = validate::batched_target(target)?;
+            Ok((named.queue.clone(), command_for(call, named, producer.clone()?, mutation)?))
+        };
+        match prepare() {
+            Ok((queue, command)) => Item { audit, queue: Ok(queue), command: Some(command), is_durable },
+            Err(error) => {
+                let command = producer.ok().flatten().and_then(|producer| skip(call, producer));
+                Item { audit, queue: Err(error.into()), command, is_durable }
+            }
+        }
+    }
+
+    /// Slows down a user as much as `count` rejected calls would.
+    async fn pace_rejections(&self, call: &CallContext, count: usize) {
+        let scheduler = self.in_flight.cpu_scheduler();
+        let Some(wait) = (0..count).filter_map(|_| scheduler.refused(fairness_key(), Duration::ZERO)).max() else {
+            return;
+        };
+        let left = call.deadline.map_or(Duration::MAX, |deadline| deadline.duration_since(Instant::now()));
+        tokio::time::sleep(wait.min(left / 2)).await;
+    }
+
+    /// Returns a request's result, and completes its audit record. `reply` is ignored for a rejected request.
+    fn conclude(&self, item: Item, reply: Result<Reply, RequestError>) -> v1::BatchedResult {
+        let accept = if item.is_durable { accepted_from_durable } else { accepted };
+        let result = item.queue.and_then(|queue| Ok(response_of(&self.namespace, &queue, accept(reply?)?)?));
+        let outcome = match result {
+            Ok(response) => {
+                item.audit.succeed(&response);
+                Outcome::Response(response)
+            }
+            Err(status) => {
+                item.audit.fail(&status);
+                Outcome::Refused(failure_of(status))
+            }
+        };
+        v1::BatchedResult { outcome: Some(outcome) }
+    }
+}
+
+/// Authorizes a request, and starts the audit record that its own call would have.
+fn authorize<O: Operation + PermissionRule + Name + 'static>(
+    call: &CallContext,
+    request: &O,
+) -> (CallAudit, Result<(), Status>) {
+    let caller = call.caller.clone().audited(O::PATH, Class::Targeted, None);
+    let verdict = caller.authorize(request);
+    caller.audit().begin(request, verdict.is_err());
+    (caller.audit().clone(), verdict)
+}
+
+/// Returns the empty transaction that uses up a sequence number, unless the producer wants a failure to stop it.
+fn skip(call: &CallContext, producer: ProducerSequence) -> Option<Command> {
+    if producer.close_on_error || !producer.previous_position.is_empty() {
+        return None;
+    }
+    let publish = Publish { messages: Vec::new(), producer: Some(producer) };
+    Some(scoped_to(&call.principal, Command::Transact(Transact { acks: Vec::new(), publish }).with_digest()))
+}
+
+/// Keeps a command from skipping its predecessor's number after a restore, which would overtake that command.
+fn mark_pipelined(commands: &mut [Command]) {
+    let mut previous: Option<&str> = None;
+    for producer in commands.iter_mut().filter_map(Command::producer_mut) {
+        producer.is_pipelined = previous == Some(producer.producer_id.as_str());
+        previous = Some(producer.producer_id.as_str());
+    }
+}
