@@ -31,6 +31,7 @@ use tonic::metadata::MetadataValue;
 
 use crate::client::exclusive_owner::QueueOwnership;
 use crate::client::incomplete_reads::IncompleteReads;
+use crate::client::inventory::MutationBatcher;
 use crate::client::producers::Producers;
 use crate::config::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
 use crate::connection::pool::Connections;
@@ -57,6 +58,8 @@ pub struct Client {
     core: Arc<Core>,
     streams: Arc<SharedStreams>,
     producers: Arc<Producers>,
+    /// The batcher of mutations. Only clients that add the same metadata to their calls share it.
+    mutations: Arc<MutationBatcher>,
     /// The shared publisher, created by the first call to [`Client::publish`].
     publisher: Arc<Mutex<Option<Publisher>>>,
     consistency: Consistency,
@@ -108,6 +111,7 @@ impl Client {
             core,
             streams: Arc::default(),
             producers: Arc::default(),
+            mutations: Arc::default(),
             publisher: Arc::default(),
             consistency: Consistency::default(),
             incomplete_reads: None,
@@ -146,7 +150,7 @@ impl Client {
     /// If the gateway is among the server's `trusted_proxies`, the audit log shows that address. Consumers are shown with
     /// both addresses. For a publisher, use [`PublishMessage::client_address`].
     pub fn on_behalf_of(&self, address: SocketAddr) -> Client {
-        Client { core: Arc::new(self.core.on_behalf_of(address)), ..self.clone() }
+        Client { core: Arc::new(self.core.on_behalf_of(address)), mutations: Arc::default(), ..self.clone() }
     }
 
     /// Returns a client that uses the same connections, and treats a queue as missing unless it has this
@@ -155,7 +159,7 @@ impl Client {
     /// This affects the consume, receive, bind, unbind, recall, reschedule, expire, retry and move methods, and the
     /// deletion of queues.
     pub fn pinned_to_queue(&self, queue_id: u64) -> Client {
-        Client { core: Arc::new(self.core.pinned_to_queue(queue_id)), ..self.clone() }
+        Client { core: Arc::new(self.core.pinned_to_queue(queue_id)), mutations: Arc::default(), ..self.clone() }
     }
 
     /// Returns a clone of this client whose stale reads return what an incomplete replica has, instead of failing with

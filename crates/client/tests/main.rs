@@ -6,6 +6,7 @@ mod consumer;
 mod fake;
 mod jobs;
 mod leader;
+mod mutation_batches;
 mod namespaces;
 mod plans;
 mod protocol_mismatch;

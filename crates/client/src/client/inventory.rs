@@ -1,5 +1,6 @@
 //! Operations that inspect and modify stored messages without leasing them.
 
+mod batcher;
 mod failures;
 mod history;
 mod mutation;
@@ -17,6 +18,7 @@ use crate::client::Client;
 use crate::types::error::Error;
 use crate::types::message::milliseconds;
 
+pub(crate) use self::batcher::MutationBatcher;
 pub use self::mutation::{BulkMutation, Mutation, MutationResult};
 pub use self::selection::{Filter, NewTime, Selection, Target};
 

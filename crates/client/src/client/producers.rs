@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use dwell_proto::v1;
+use dwell_proto::v1::{self, ErrorReason};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::config::options::random_id;
+use crate::types::error::Error;
 
 /// The idle time after which the client no longer reuses a producer ID. The server expires idle IDs after 24 hours.
 const PRODUCER_IDLE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
@@ -48,6 +49,17 @@ impl Producers {
 /// Returns a producer ID that has not used any sequence number.
 pub(crate) fn new_producer() -> v1::ProducerSequence {
     v1::ProducerSequence { producer_id: random_id(), ..Default::default() }
+}
+
+/// Returns whether the server has rejected a request's sequence number.
+pub(crate) fn rejects_sequence(error: &Error) -> bool {
+    use ErrorReason::{ProducerEnded, SequenceGap, SequenceReused, SequenceTooOld};
+    matches!(error.reason(), Some(SequenceGap | SequenceTooOld | SequenceReused | ProducerEnded))
+}
+
+/// Returns the error for a retry whose sequence number the server has rejected with `error`.
+pub(crate) fn rejected_retry(error: &Error) -> Error {
+    Error::Unknown(format!("the response was lost and the retry was rejected: {error}"))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::get_outcome_response::Outcome;
 use dwell_proto::v1::{self, ErrorReason, ProducerSequence};
 use futures::FutureExt as _;
@@ -12,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::client::Client;
 use crate::client::inventory::{Mutation, NewTime, Target};
 use crate::connection::retry::Policy;
-use crate::types::error::Error;
+use crate::types::error::{Error, batch_results};
 use crate::types::message::PublishMessage;
 use crate::types::published::PublishOutcome;
 
@@ -70,6 +71,41 @@ impl Client {
         self.send_numbered(&producer, &request).await
     }
 
+    /// Sends up to 256 recalls and reschedules in one call. They take effect in order, and each has the result that
+    /// [`Client::send_sequenced`] describes. If one is invalid or unauthorized, the server may send
+    /// [`SequencedRequest::Skip`] in its place, so that later ones can proceed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a request is of another kind, or if the call has no response. Any of the requests may have taken effect
+    /// in the latter case.
+    pub async fn send_sequenced_mutations(
+        &self,
+        requests: impl IntoIterator<Item = (ProducerSequence, SequencedRequest)>,
+    ) -> Result<Vec<Result<SequencedOutcome, Error>>, Error> {
+        let mutations = requests.into_iter().map(|(producer, request)| self.batched(producer, request));
+        let mutations = mutations.collect::<Result<Vec<_>, Error>>()?;
+        let count = mutations.len();
+
+        let response = self.core.call(Policy::SEQUENCED, v1::MutateBatchRequest { mutations }).await.result?;
+        Ok(batch_results(response, count)?.into_iter().map(|result| with_refusal(result.map(mutated))).collect())
+    }
+
+    fn batched(&self, producer: ProducerSequence, request: SequencedRequest) -> Result<v1::BatchedMutation, Error> {
+        let producer = Some(producer);
+        let request = match request {
+            SequencedRequest::Recall(target) => {
+                Request::Recall(v1::RecallRequest { target: Some(target.into_proto(&self.core.scope)?), producer })
+            }
+            SequencedRequest::Reschedule(target, time) => {
+                let target = Some(target.into_proto(&self.core.scope)?);
+                Request::Reschedule(v1::RescheduleRequest { target, time: Some(time.into_proto()), producer })
+            }
+            _ => return Err(Error::InvalidArgument("a batch can have only recalls and reschedules".into())),
+        };
+        Ok(v1::BatchedMutation { request: Some(request) })
+    }
+
     /// Returns the outcome of one of the producer's last 256 requests, or `None` if it was refused or is unknown. Unlike
     /// a retry, this needs no permission. Handles may lack their queue.
     pub async fn applied_outcome(&self, producer: &ProducerSequence) -> Result<Option<SequencedOutcome>, Error> {
@@ -118,12 +154,17 @@ impl Client {
                 core.call(policy, request).await.result.map(mutated)
             }
         };
-        match result {
-            Err(error) if error.failure().is_some_and(|it| it.metadata.contains_key(dwell_proto::SEQUENCE_USED)) => {
-                Ok(SequencedOutcome::Refused(error))
-            }
-            result => result,
+        with_refusal(result)
+    }
+}
+
+/// Turns an error that has used up its sequence number into an outcome.
+fn with_refusal(result: Result<SequencedOutcome, Error>) -> Result<SequencedOutcome, Error> {
+    match result {
+        Err(error) if error.failure().is_some_and(|it| it.metadata.contains_key(dwell_proto::SEQUENCE_USED)) => {
+            Ok(SequencedOutcome::Refused(error))
         }
+        result => result,
     }
 }
 

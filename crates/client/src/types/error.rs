@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dwell_proto::v1::{ErrorReason, Failure};
+use dwell_proto::v1::batched_result::Outcome;
+use dwell_proto::v1::{self, ErrorReason, Failure};
 use tonic::{Code, Status};
 
 use crate::types::published::{PublishOutcome, Published};
@@ -201,6 +202,22 @@ pub(crate) fn all_stored(outcomes: Vec<PublishOutcome>) -> Result<Vec<Published>
         return Err(Error::NotAllStored { outcomes });
     }
     outcomes.into_iter().map(PublishOutcome::stored).collect()
+}
+
+/// Returns the result of each of the `count` requests in a batch of mutations.
+pub(crate) fn batch_results(
+    response: v1::MutateBatchResponse,
+    count: usize,
+) -> Result<Vec<Result<v1::MutationResponse, Error>>, Error> {
+    if response.results.len() != count {
+        return Err(Error::Unknown(format!("the server answered {} of {count} requests", response.results.len())));
+    }
+    let result = |result: v1::BatchedResult| match result.outcome {
+        Some(Outcome::Response(response)) => Ok(response),
+        Some(Outcome::Refused(failure)) => Err(Error::from_failure(failure)),
+        None => Err(Error::Unknown("the server sent a kind of result that this client does not know".into())),
+    };
+    Ok(response.results.into_iter().map(result).collect())
 }
 
 fn not_stored(outcomes: &[PublishOutcome]) -> impl Iterator<Item = &PublishOutcome> {

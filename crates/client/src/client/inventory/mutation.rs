@@ -4,13 +4,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use dwell_api::{MessageStream, Operation};
-use dwell_proto::v1::{self, ErrorReason, MutationOutcome};
+use dwell_proto::v1::batched_mutation::Request;
+use dwell_proto::v1::{self, MutationOutcome};
 use futures::{Stream, StreamExt};
 use tokio::time::Instant;
 
+use super::batcher::{Answer, is_batchable};
 use super::selection::{NewTime, Selection, Target};
 use crate::client::Client;
-use crate::client::producers::new_producer;
+use crate::client::producers::{new_producer, rejected_retry, rejects_sequence};
 use crate::connection::retry::{Outcome, Policy};
 use crate::types::error::{Error, is_transient};
 
@@ -69,6 +71,9 @@ pub struct MutationResult {
 ///
 /// If a response is lost, the client retries the call. The server recognizes the retry by its sequence number and
 /// returns the original result.
+///
+/// Concurrent recalls and reschedules by message ID share requests, so make many calls at once for throughput. Each call
+/// still has its own result.
 impl Client {
     /// Recalls messages, so that they are not delivered afterward.
     ///
@@ -84,22 +89,24 @@ impl Client {
     ///   the server has rejected the call's producer sequence number.
     pub async fn recall(&self, target: Target) -> Result<Mutation, Error> {
         let message = v1::RecallRequest { target: Some(target.into_proto(&self.core.scope)?), producer: None };
-        self.mutate(|producer| v1::RecallRequest { producer, ..message.clone() }).await
+        let alone = |producer| v1::RecallRequest { producer, ..message.clone() };
+        self.mutate_or_batch(Request::Recall(message.clone()), alone).await
     }
 
     /// Changes the due time of messages. A failed job is left unchanged, with the outcome [`MutationOutcome::Failed`].
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`Client::recall`]. Also fails with the reason [`ErrorReason::InDelayQueue`] for a
-    /// message that only waits to expire in a delay queue.
+    /// Returns the same errors as [`Client::recall`]. Also fails with the reason
+    /// [`InDelayQueue`](v1::ErrorReason::InDelayQueue) for a message that only waits to expire in a delay queue.
     pub async fn reschedule(&self, target: Target, time: NewTime) -> Result<Mutation, Error> {
         let message = v1::RescheduleRequest {
             target: Some(target.into_proto(&self.core.scope)?),
             time: Some(time.into_proto()),
             producer: None,
         };
-        self.mutate(|producer| v1::RescheduleRequest { producer, ..message.clone() }).await
+        let alone = |producer| v1::RescheduleRequest { producer, ..message.clone() };
+        self.mutate_or_batch(Request::Reschedule(message.clone()), alone).await
     }
 
     /// Runs failed jobs again, with all their attempts. The target names the queue in which they are kept: a failed or
@@ -127,6 +134,25 @@ impl Client {
         self.mutate(|producer| v1::ExpireNowRequest { producer, ..message.clone() }).await
     }
 
+    /// Sends `request` in a batch if other mutations are in flight. Otherwise, makes the call that `alone` returns.
+    async fn mutate_or_batch<O>(
+        &self,
+        request: Request,
+        alone: impl Fn(Option<v1::ProducerSequence>) -> O,
+    ) -> Result<Mutation, Error>
+    where
+        O: Operation<Response = v1::MutationResponse> + Clone,
+    {
+        let slot = self.mutations.take_if_idle();
+        if slot.is_none()
+            && is_batchable(&request)
+            && let Answer::Final(result) = self.mutations.submit(&self.core, &self.producers, request).await
+        {
+            return result.map(Mutation::from);
+        }
+        self.mutate(alone).await
+    }
+
     /// Sends a request with a producer sequence number, so that the server can deduplicate retries.
     async fn mutate<O>(&self, request: impl Fn(Option<v1::ProducerSequence>) -> O) -> Result<Mutation, Error>
     where
@@ -141,9 +167,7 @@ impl Client {
                     self.producers.release(producer, Instant::now());
                     return Ok(response.into());
                 }
-                Err(error) if rejects_sequence(&error) && repeated => {
-                    return Err(Error::Unknown(format!("the response was lost and the retry was rejected: {error}")));
-                }
+                Err(error) if rejects_sequence(&error) && repeated => return Err(rejected_retry(&error)),
                 // The server has lost track of a reused producer, for example because the cluster was restored from a
                 // backup. The request had no effect.
                 Err(error) if rejects_sequence(&error) && producer.sequence > 1 => producer = new_producer(),
@@ -202,11 +226,6 @@ impl Client {
         let message = v1::MoveMatchingRequest { selection: Some(selection.into_proto()), to_queue: to_queue.into() };
         BulkMutation::new(self.core.call(Policy::WRITE, message).await)
     }
-}
-
-fn rejects_sequence(error: &Error) -> bool {
-    use ErrorReason::{ProducerEnded, SequenceGap, SequenceReused, SequenceTooOld};
-    matches!(error.reason(), Some(SequenceGap | SequenceTooOld | SequenceReused | ProducerEnded))
 }
 
 impl From<v1::MutationResponse> for Mutation {

@@ -1,0 +1,165 @@
+//! Combines concurrent recalls and reschedules by message ID into batches.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
+use dwell_proto::v1;
+use dwell_proto::v1::batched_mutation::Request;
+use dwell_proto::v1::target::By;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+use crate::client::producers::{Producers, rejected_retry, rejects_sequence};
+use crate::connection::retry::{Core, Outcome, Policy};
+use crate::types::error::{Error, batch_results};
+
+/// The number of requests in flight at which a batch waits and collects more calls.
+const SLOTS: usize = 4;
+/// The longest time for which a batch waits, so that requests that are being retried do not hold up later calls.
+const WAIT_MAX: Duration = Duration::from_millis(10);
+/// The maximum size of a batched call's queue name and message ID. It keeps a full batch within the request size limit.
+const NAMES_BYTES_MAX: usize = 400;
+
+/// The calls that wait to be sent, and the count of requests in flight.
+#[derive(Debug)]
+pub(crate) struct MutationBatcher {
+    slots: Arc<Semaphore>,
+    /// The newest batch. Its channel is closed when it is sent.
+    open: Mutex<Option<mpsc::Sender<Call>>>,
+}
+
+/// The answer to a batched call.
+#[derive(Debug)]
+pub(super) enum Answer {
+    Final(Result<v1::MutationResponse, Error>),
+    /// The call had no effect, because the server has lost track of the producer.
+    SendAlone,
+}
+
+#[derive(Debug)]
+struct Call {
+    request: Request,
+    answer: oneshot::Sender<Answer>,
+}
+
+impl Default for MutationBatcher {
+    fn default() -> MutationBatcher {
+        MutationBatcher { slots: Arc::new(Semaphore::new(SLOTS)), open: Mutex::default() }
+    }
+}
+
+impl MutationBatcher {
+    /// Returns a slot for a call of its own, if no other request is in flight.
+    pub(super) fn take_if_idle(&self) -> Option<SemaphorePermit<'_>> {
+        (self.slots.available_permits() == SLOTS).then(|| self.slots.try_acquire().ok()).flatten()
+    }
+
+    /// Adds a request to the next batch, and waits for its answer.
+    pub(super) async fn submit(&self, core: &Arc<Core>, producers: &Arc<Producers>, request: Request) -> Answer {
+        let (answer, answered) = oneshot::channel();
+        if let Some(calls) = self.add(Call { request, answer }) {
+            tokio::spawn(collect_and_send(core.clone(), producers.clone(), self.slots.clone(), calls));
+        }
+
+        let stopped = |_| Answer::Final(Err(Error::Unknown("the runtime that sent the request has shut down".into())));
+        answered.await.unwrap_or_else(stopped)
+    }
+
+    /// Adds a call to the open batch. If that is full or closed, returns a new batch, which the caller must send.
+    fn add(&self, call: Call) -> Option<mpsc::Receiver<Call>> {
+        let mut open = self.open.lock();
+        let call = match open.as_ref() {
+            Some(batch) => batch.try_send(call).err()?.into_inner(),
+            None => call,
+        };
+
+        let (batch, calls) = mpsc::channel(BATCHED_MUTATIONS_MAX);
+        let is_added = batch.try_send(call).is_ok();
+        debug_assert!(is_added, "a new batch has room");
+        *open = Some(batch);
+        Some(calls)
+    }
+}
+
+impl Call {
+    /// Returns the request for one attempt. A cancelled call is withdrawn, or a later attempt could change a message
+    /// that its caller has published since.
+    fn numbered(&self, producer: v1::ProducerSequence) -> v1::BatchedMutation {
+        let producer = Some(producer);
+        let request = match self.request.clone() {
+            _ if self.answer.is_closed() => Request::Recall(v1::RecallRequest { target: None, producer }),
+            Request::Recall(request) => Request::Recall(v1::RecallRequest { producer, ..request }),
+            Request::Reschedule(request) => Request::Reschedule(v1::RescheduleRequest { producer, ..request }),
+        };
+        v1::BatchedMutation { request: Some(request) }
+    }
+
+    fn finish(self, answer: Answer) {
+        // Sending fails only if the call was cancelled.
+        let _ = self.answer.send(answer);
+    }
+}
+
+/// Returns whether a request may share a batch.
+pub(super) fn is_batchable(request: &Request) -> bool {
+    let (Request::Recall(v1::RecallRequest { target, .. }) | Request::Reschedule(v1::RescheduleRequest { target, .. })) =
+        request;
+    let Some(v1::Target { queue, by: Some(By::MessageId(id)), forget_history: false, .. }) = target else {
+        return false;
+    };
+    queue.len() + id.len() <= NAMES_BYTES_MAX
+}
+
+async fn collect_and_send(
+    core: Arc<Core>,
+    producers: Arc<Producers>,
+    slots: Arc<Semaphore>,
+    mut open: mpsc::Receiver<Call>,
+) {
+    let slot = timeout(WAIT_MAX, slots.acquire()).await;
+
+    open.close();
+    let mut calls = Vec::new();
+    while let Some(call) = open.recv().await {
+        calls.push(call);
+    }
+    calls.retain(|call| !call.answer.is_closed());
+    if calls.is_empty() {
+        return;
+    }
+
+    let answers = send(&core, &producers, &calls).await;
+    // Free the slot first, so that a caller's next call finds it.
+    drop(slot);
+    for (call, answer) in calls.into_iter().zip(answers) {
+        call.finish(answer);
+    }
+}
+
+/// Sends the calls with consecutive sequence numbers of one producer, and returns an answer for each.
+async fn send(core: &Core, producers: &Producers, calls: &[Call]) -> Vec<Answer> {
+    let mut producer = producers.take(Instant::now());
+    let request = || {
+        let numbers = (producer.sequence + 1..).map(|sequence| v1::ProducerSequence { sequence, ..producer.clone() });
+        let mutations = calls.iter().zip(numbers).map(|(call, number)| call.numbered(number));
+        tonic::Request::new(v1::MutateBatchRequest { mutations: mutations.collect() })
+    };
+    let Outcome { result, repeated } = core.call_with(Policy::WRITE, request).await;
+    let results = result.and_then(|response| batch_results(response, calls.len()));
+    let results = results.unwrap_or_else(|error| vec![Err(error); calls.len()]);
+
+    // If the last request has succeeded, all the numbers are used.
+    if results.last().is_some_and(Result::is_ok) {
+        producer.sequence += calls.len() as u64;
+        producers.release(producer, Instant::now());
+    }
+
+    let answer = |result| match result {
+        Err(error) if rejects_sequence(&error) && repeated => Answer::Final(Err(rejected_retry(&error))),
+        Err(error) if rejects_sequence(&error) => Answer::SendAlone,
+        result => Answer::Final(result),
+    };
+    results.into_iter().map(answer).collect()
+}

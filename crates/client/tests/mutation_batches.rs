@@ -1,0 +1,99 @@
+//! The batching of concurrent recalls, tested against a scripted node.
+
+use dwell_client::{Client, Error, ErrorReason, Mutation, Target};
+use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
+use dwell_proto::v1;
+use dwell_proto::v1::batched_mutation::Request;
+use dwell_proto::v1::batched_result::Outcome;
+use futures::future::join_all;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tonic::Status;
+
+use crate::fake::{BatchCall, FakeNode, long_timeouts};
+
+async fn start() -> (FakeNode, Client, mpsc::Receiver<BatchCall>) {
+    let node = FakeNode::start().await;
+    let (sender, batches) = mpsc::channel(1);
+    node.script.lock().batches = Some(sender);
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
+    (node, client, batches)
+}
+
+/// Starts `count` recalls. The first finds the client idle, and is sent alone.
+fn start_recalls(client: &Client, count: usize) -> Vec<JoinHandle<Result<Mutation, Error>>> {
+    let start = |id: usize| {
+        let client = client.clone();
+        tokio::spawn(async move { client.recall(Target::message_id("q", id.to_string())).await })
+    };
+    (0..count).map(start).collect()
+}
+
+fn recalls_of(batch: v1::MutateBatchRequest) -> Vec<v1::RecallRequest> {
+    let recall = |mutation: v1::BatchedMutation| match mutation.request {
+        Some(Request::Recall(recall)) => recall,
+        other => panic!("expected a recall: {other:?}"),
+    };
+    batch.mutations.into_iter().map(recall).collect()
+}
+
+/// Returns a response with a result for each element, which is the reason for its error.
+fn response(reasons: &[Option<ErrorReason>]) -> v1::MutateBatchResponse {
+    let result = |reason: &Option<ErrorReason>| {
+        let refused = reason.map(|reason| Outcome::Refused(v1::Failure::new(reason, "refused")));
+        v1::BatchedResult { outcome: refused.or(Some(Outcome::Response(v1::MutationResponse::default()))) }
+    };
+    v1::MutateBatchResponse { results: reasons.iter().map(result).collect() }
+}
+
+#[tokio::test]
+async fn concurrent_recalls_fill_batches_and_a_lone_one_is_sent_directly() {
+    let (node, client, mut batches) = start().await;
+    let recalls = start_recalls(&client, 1 + BATCHED_MUTATIONS_MAX + 10);
+
+    let mut sizes = Vec::new();
+    for _ in 0..2 {
+        let (batch, answer) = batches.recv().await.unwrap();
+        sizes.push(batch.mutations.len());
+        answer.send(Ok(response(&vec![None; batch.mutations.len()]))).unwrap();
+    }
+    sizes.sort_unstable();
+    assert_eq!(sizes, [10, BATCHED_MUTATIONS_MAX]);
+    assert!(join_all(recalls).await.into_iter().all(|result| result.unwrap().is_ok()));
+
+    client.recall(Target::message_id("q", "lone")).await.unwrap();
+    assert_eq!(node.script.lock().recalls.len(), 2);
+}
+
+#[tokio::test]
+async fn a_retried_batch_keeps_its_numbers_and_withdraws_cancelled_calls() {
+    let (_node, client, mut batches) = start().await;
+    let mut recalls = start_recalls(&client, 5);
+    let (first, answer) = batches.recv().await.unwrap();
+    let cancelled = recalls.remove(1);
+    cancelled.abort();
+    cancelled.await.unwrap_err();
+    answer.send(Err(Status::unavailable("the leader changed"))).unwrap();
+
+    let (second, answer) = batches.recv().await.unwrap();
+    let mut expected = recalls_of(first);
+    expected[0].target = None;
+    assert_eq!(recalls_of(second), expected);
+    let reasons =
+        [Some(ErrorReason::InvalidField), None, Some(ErrorReason::QueueNotFound), Some(ErrorReason::SequenceGap)];
+    answer.send(Ok(response(&reasons))).unwrap();
+
+    let results: Vec<_> = join_all(recalls).await.into_iter().map(Result::unwrap).collect();
+    assert!(matches!(results[..], [Ok(_), Ok(_), Err(Error::NotFound(_)), Err(Error::Unknown(_))]), "{results:?}");
+}
+
+#[tokio::test]
+async fn calls_are_sent_again_if_the_server_has_lost_their_producer() {
+    let (node, client, mut batches) = start().await;
+    let recalls = start_recalls(&client, 3);
+    let (_, answer) = batches.recv().await.unwrap();
+    answer.send(Ok(response(&[Some(ErrorReason::SequenceGap); 2]))).unwrap();
+
+    assert!(join_all(recalls).await.into_iter().all(|result| result.unwrap().is_ok()));
+    assert_eq!(node.script.lock().recalls.len(), 3);
+}
