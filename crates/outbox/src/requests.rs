@@ -1,7 +1,8 @@
 //! Divides rows into requests.
 //!
-//! Publishes are sent together, but each recall or reschedule is a request of its own. The two kinds alternate in
-//! stages, and each row joins the first stage in which it overtakes no row with its message ID or group.
+//! Publishes share a request. Recalls and reschedules share a call, but each is a request with its own sequence number.
+//! The two kinds alternate in stages, and each row joins the first stage in which it overtakes no row with its message
+//! ID or group.
 
 use std::collections::{HashMap, HashSet};
 

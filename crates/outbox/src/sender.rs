@@ -56,23 +56,26 @@ impl<'a> Sender<'a> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Sends the recalls and reschedules of different messages at once.
+    /// Sends the recalls and reschedules of different messages in one call.
     async fn mutate_unrelated(&mut self, rows: &[&'a Row]) -> Result<ControlFlow<()>, Error> {
-        let batch = self.batch;
-        let mut pipeline = self.client.pipeline();
-        let mut sent = Vec::new();
+        let offset_ms = self.batch.clock_offset_ms;
+        let numbered: Vec<_> = rows.iter().map(|&row| (self.next_number(row), row)).collect();
+        let requests = numbered.iter().map(|(producer, row)| (producer.clone(), row.to_mutation(offset_ms)));
+        let results = match self.client.send_sequenced_mutations(requests.collect::<Vec<_>>()).await {
+            // The IDs are very long, so each row needs a call of its own.
+            Err(error) if error.reason() == Some(ErrorReason::RequestTooLarge) => Vec::new(),
+            results => results?,
+        };
+
+        let mut results = results.into_iter();
         let mut flow = ControlFlow::Continue(());
-        for &row in rows {
-            let producer = self.next_number(row);
-            pipeline.push(producer.clone(), row.to_mutation(batch.clock_offset_ms));
-            sent.push((producer, row));
-        }
-        for (producer, row) in sent {
-            let mut result = pipeline.next().await.ok_or(Error::Closed)?;
-            // The request may have arrived before an invalid predecessor was skipped.
-            if result.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::SequenceGap)) {
-                result = self.client.send_sequenced(producer.clone(), row.to_mutation(batch.clock_offset_ms)).await;
-            }
+        for (producer, row) in numbered {
+            // A request meets a gap if its predecessor was refused without using its number, and is skipped only here.
+            let result = match results.next() {
+                Some(Err(error)) if error.reason() != Some(ErrorReason::SequenceGap) => Err(error),
+                Some(Ok(outcome)) => Ok(outcome),
+                _ => self.client.send_sequenced(producer.clone(), row.to_mutation(offset_ms)).await,
+            };
             let outcome = self.make_final(&producer, &[row], result).await?;
             if !matches!(&outcome, SequencedOutcome::Mutated(mutation) if mutation.holding_queue().is_none()) {
                 flow = ControlFlow::Break(());
