@@ -107,10 +107,7 @@ func (c caller) retry(ctx context.Context, method string, request any, send send
 		err := c.attempt(bound, request, send)
 		failed, retryable := err.(*failure)
 		if !retryable {
-			if *c.repeated && c.hidesEarlierAttempt(err) {
-				return newError(ErrOutcomeUnknown, "an earlier attempt may have succeeded, but the retry failed: %v", err)
-			}
-			return err
+			return c.finalError(err)
 		}
 		*c.repeated = *c.repeated || failed.sent && c.policy != readOnly
 		if retry.shouldWarn() {
@@ -130,6 +127,14 @@ func (c caller) retry(ctx context.Context, method string, request any, send send
 		}
 		return newError(ErrUnavailable, "no node served the call within %v: %v", elapsed, failed).because(cause)
 	}
+}
+
+// finalError returns the error to report for a call whose last attempt has returned err.
+func (c caller) finalError(err error) error {
+	if *c.repeated && c.hidesEarlierAttempt(err) {
+		return newError(ErrOutcomeUnknown, "an earlier attempt may have succeeded, but the retry failed: %v", err)
+	}
+	return err
 }
 
 // hidesEarlierAttempt reports whether a retry can fail with err although an earlier attempt succeeded.

@@ -18,6 +18,8 @@ type Client struct {
 	pool     *pool
 	receives sync.WaitGroup // cancelled Receive calls that may still have to requeue a message
 
+	mutations mutationBatcher
+
 	repliesLock chan struct{} // guards replies; unlike with a mutex, a waiter can give up
 	replies     *replyQueue
 
@@ -92,6 +94,18 @@ type producer struct {
 
 // sequenced runs call with a sequence number that makes its retries idempotent.
 func sequenced[T any](c *Client, call func(*pb.ProducerSequence) (T, error)) (T, error) {
+	p := c.takeProducer()
+	p.sequence++
+	response, err := call(&pb.ProducerSequence{ProducerId: p.id, Sequence: p.sequence})
+	// After an error, the number may or may not have been used, so the producer is discarded.
+	if err == nil {
+		c.releaseProducer(p)
+	}
+	return response, err
+}
+
+// takeProducer returns an idle producer, or a new one.
+func (c *Client) takeProducer() producer {
 	var p producer
 	c.mu.Lock()
 	if last := len(c.producers) - 1; last >= 0 {
@@ -102,13 +116,15 @@ func sequenced[T any](c *Client, call func(*pb.ProducerSequence) (T, error)) (T,
 		p = producer{id: rand.Text()}
 	}
 	// Round strips the monotonic reading, which stops while the machine is suspended.
-	p.sequence, p.usedAt = p.sequence+1, time.Now().Round(0)
-	response, err := call(&pb.ProducerSequence{ProducerId: p.id, Sequence: p.sequence})
+	p.usedAt = time.Now().Round(0)
+	return p
+}
+
+// releaseProducer keeps a producer whose last number is known to be used.
+func (c *Client) releaseProducer(p producer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// After an error, the number may or may not have been used, so the producer is discarded.
-	if err == nil && len(c.producers) < producersMax {
+	if len(c.producers) < producersMax {
 		c.producers = append(c.producers, p)
 	}
-	return response, err
 }

@@ -98,22 +98,24 @@ func summarize(messages []MessageOutcome) Outcome {
 // Recall removes messages. Check the result: only [OutcomeDone] means that no handler ever received them, and none will.
 // [OutcomeRetryCancelled], [OutcomeFailed] and [OutcomeRevoked] mean that a message was removed too late for that.
 func (q *Queue) Recall(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
-	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-		return c.Recall(ctx, &pb.RecallRequest{Target: t, Producer: p})
+	return q.mutate(target, opts, func(t *pb.Target) (*pb.MutationResponse, error) {
+		return q.client.recallOrReschedule(ctx, t, nil)
 	})
 }
 
 // Reschedule changes the due time of messages, but not of failed jobs. Only [OutcomeDone] is a success.
 func (q *Queue) Reschedule(ctx context.Context, target Target, due DueTime, opts ...MutationOption) (Mutation, error) {
-	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-		return c.Reschedule(ctx, &pb.RescheduleRequest{Target: t, Time: due.newTime(), Producer: p})
+	return q.mutate(target, opts, func(t *pb.Target) (*pb.MutationResponse, error) {
+		return q.client.recallOrReschedule(ctx, t, due.newTime())
 	})
 }
 
 // Expire expires messages now, which dead-letters or drops them. Only [OutcomeDone] is a success.
 func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
-	return q.mutate(target, opts, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-		return c.ExpireNow(ctx, &pb.ExpireNowRequest{Target: t, Producer: p})
+	return q.mutate(target, opts, func(t *pb.Target) (*pb.MutationResponse, error) {
+		return sequenced(q.client, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+			return pb.NewInventoryClient(q.client.caller(idempotent)).ExpireNow(ctx, &pb.ExpireNowRequest{Target: t, Producer: p})
+		})
 	})
 }
 
@@ -124,12 +126,14 @@ func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOptio
 // stays where it is, because its deadline has passed or a newer message takes its place. Retry returns
 // [ErrFailedPrecondition] if the job's queue is full, and [ErrNotFound] if that queue no longer exists.
 func (q *Queue) Retry(ctx context.Context, target Target) (Mutation, error) {
-	return q.mutate(target, nil, func(c pb.InventoryClient, t *pb.Target, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-		return c.Retry(ctx, &pb.RetryRequest{Target: t, Producer: p})
+	return q.mutate(target, nil, func(t *pb.Target) (*pb.MutationResponse, error) {
+		return sequenced(q.client, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+			return pb.NewInventoryClient(q.client.caller(idempotent)).Retry(ctx, &pb.RetryRequest{Target: t, Producer: p})
+		})
 	})
 }
 
-type mutationCall func(pb.InventoryClient, *pb.Target, *pb.ProducerSequence) (*pb.MutationResponse, error)
+type mutationCall func(*pb.Target) (*pb.MutationResponse, error)
 
 func (q *Queue) mutate(target Target, opts []MutationOption, call mutationCall) (Mutation, error) {
 	t, err := target.target(q)
@@ -142,9 +146,7 @@ func (q *Queue) mutate(target Target, opts []MutationOption, call mutationCall) 
 	}
 	var result Mutation
 	for {
-		page, err := sequenced(q.client, func(producer *pb.ProducerSequence) (*pb.MutationResponse, error) {
-			return call(pb.NewInventoryClient(q.client.caller(idempotent)), t, producer)
-		})
+		page, err := call(t)
 		if err != nil {
 			if count := len(result.Messages); count > 0 {
 				err = newError(ErrOutcomeUnknown, "interrupted after %d messages; repeat the call: %v", count, err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -113,4 +114,50 @@ func TestPausedScheduleDoesNotFire(t *testing.T) {
 	check(t, hourly.Resume(ctx))
 	server.Advance(time.Hour)
 	equal(t, must(jobs.Describe(ctx)).Ready, 1)
+}
+
+func TestConcurrentRecallsKeepTheirOwnResults(t *testing.T) {
+	ctx, server, jobs := setup(t)
+	const count = 600
+	var messages []dwell.Outgoing
+	for i := range count {
+		messages = append(messages, dwell.Outgoing{Options: []dwell.PublishOption{dwell.ID(fmt.Sprint(i))}})
+	}
+	must(jobs.PublishAll(ctx, messages))
+
+	// The second round reuses the producers of the first.
+	for _, recalled := range []dwell.Outcome{dwell.OutcomeDone, dwell.OutcomeRecalled} {
+		results := make([]dwell.Mutation, count)
+		errs := make([]error, count)
+		var calls sync.WaitGroup
+		for i := range count {
+			id := dwell.ID(fmt.Sprint(i))
+			calls.Go(func() {
+				switch i % 100 {
+				case 1:
+					results[i], errs[i] = server.Client.Queue("missing").Recall(ctx, id)
+				case 2:
+					results[i], errs[i] = jobs.Recall(ctx, dwell.ID(fmt.Sprintf("%256d", i)))
+				case 3:
+					results[i], errs[i] = jobs.Reschedule(ctx, id, dwell.Delay(time.Hour))
+				default:
+					results[i], errs[i] = jobs.Recall(ctx, id)
+				}
+			})
+		}
+		calls.Wait()
+
+		for i := range count {
+			switch i % 100 {
+			case 1:
+				wantError(t, errs[i], dwell.ErrNotFound, "missing")
+			case 2:
+				wantError(t, errs[i], dwell.ErrInvalidArgument, "ID")
+			case 3:
+				equal(t, must(results[i], errs[i]).Outcome, dwell.OutcomeDone)
+			default:
+				equal(t, must(results[i], errs[i]).Outcome, recalled)
+			}
+		}
+	}
 }

@@ -2,6 +2,7 @@ import { onAbort } from "./abort.js";
 import type { Config } from "./config.js";
 import { Replies } from "./consume/replies.js";
 import { Subscription, type SubscriptionOptions } from "./consume/subscription.js";
+import { Mutator } from "./mutator.js";
 import { Producers } from "./publish/producers.js";
 import { Publisher } from "./publish/publisher.js";
 import { Transport } from "./transport/transport.js";
@@ -11,6 +12,7 @@ export class Context {
   readonly transport: Transport;
   readonly producers = new Producers();
   readonly publisher: Publisher;
+  readonly mutator: Mutator;
   readonly replies: Replies;
   readonly workers = new Set<{ close(): Promise<void> }>();
   readonly #subscriptions = new Set<Subscription>();
@@ -19,6 +21,7 @@ export class Context {
   constructor(config: Config) {
     this.transport = new Transport(config);
     this.publisher = new Publisher(this.transport, this.producers);
+    this.mutator = new Mutator(this.transport, this.producers);
     this.replies = new Replies(this.transport, (queue, options) => this.subscribe(queue, options));
   }
 

@@ -13,7 +13,6 @@ import {
   type HistoryEvent as ProtoEvent,
   Target,
 } from "./generated/dwell/v1/inventory.js";
-import type { ProducerSequence } from "./generated/dwell/v1/messages.js";
 import { decodeHandle, type Handle } from "./publish/outgoing.js";
 import { invalid, toDate } from "./time.js";
 
@@ -90,19 +89,17 @@ export async function mutate(
   queue: string,
   ref: MessageRef,
   revoke: boolean,
-  call: (request: { target: Target; producer: ProducerSequence }) => Promise<MutationResponse>,
+  call: (target: Target) => Promise<MutationResponse>,
 ): Promise<Mutation> {
   const { messageId, sequence } = select(context, queue, ref);
   const sequences = sequence === undefined ? undefined : { sequences: [sequence] };
   const results: MutationResult[] = [];
   for (let hasMore = true; hasMore; ) {
     const target = Target.create({ queue, messageId, sequences, revoke, after: results.at(-1)?.handle?.sequence });
-    const page = await context.producers
-      .use((producer) => call({ target, producer }))
-      .catch((cause) => {
-        if (results.length === 0) throw cause;
-        throw new OutcomeUnknown(`interrupted after ${results.length} messages; call again: ${cause}`, { cause });
-      });
+    const page = await call(target).catch((cause) => {
+      if (results.length === 0) throw cause;
+      throw new OutcomeUnknown(`interrupted after ${results.length} messages; call again: ${cause}`, { cause });
+    });
     results.push(...page.mutated);
     hasMore = page.hasMore;
   }

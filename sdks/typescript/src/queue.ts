@@ -228,10 +228,9 @@ export class Queue<T = unknown> {
   async recall(message: MessageRef, options: RecallOptions & { forgetHistory?: boolean } = {}): Promise<Mutation> {
     const { revoke = false, forgetHistory = false, signal, ...rest } = options;
     rejectUnknown(rest);
-    return mutate(this.#context, this.name, message, revoke, ({ target, producer }) => {
-      const request = { target: { ...target, forgetHistory }, producer };
-      return this.#context.transport.invoke(InventoryService.recall, request, "idempotent", { signal });
-    });
+    return mutate(this.#context, this.name, message, revoke, (target) =>
+      this.#context.mutator.recall({ ...target, forgetHistory }, signal),
+    );
   }
 
   /** Changes the due time of messages, but not of failed jobs. Check `outcome`: only `"done"` is a success. */
@@ -239,8 +238,8 @@ export class Queue<T = unknown> {
     const { delay, dueAt, revoke = false, signal, ...rest } = options;
     rejectUnknown(rest);
     const time = newTime(delay, dueAt);
-    return mutate(this.#context, this.name, message, revoke, (request) =>
-      this.#context.transport.invoke(InventoryService.reschedule, { ...request, time }, "idempotent", { signal }),
+    return mutate(this.#context, this.name, message, revoke, (target) =>
+      this.#context.mutator.reschedule(target, time, signal),
     );
   }
 
@@ -251,16 +250,16 @@ export class Queue<T = unknown> {
    */
   async retry(message: MessageRef, { signal, ...rest }: CallOptions = {}): Promise<Mutation> {
     rejectUnknown(rest);
-    return mutate(this.#context, this.name, message, false, (request) =>
-      this.#context.transport.invoke(InventoryService.retry, request, "idempotent", { signal }),
+    return mutate(this.#context, this.name, message, false, (target) =>
+      this.#context.mutator.sendAlone(InventoryService.retry, { target, producer: undefined }, signal),
     );
   }
 
   /** Expires messages now, which dead-letters or drops them. Check `outcome`: only `"done"` is a success. */
   async expire(message: MessageRef, { revoke = false, signal, ...rest }: RecallOptions = {}): Promise<Mutation> {
     rejectUnknown(rest);
-    return mutate(this.#context, this.name, message, revoke, (request) =>
-      this.#context.transport.invoke(InventoryService.expireNow, request, "idempotent", { signal }),
+    return mutate(this.#context, this.name, message, revoke, (target) =>
+      this.#context.mutator.sendAlone(InventoryService.expireNow, { target, producer: undefined }, signal),
     );
   }
 

@@ -9,7 +9,8 @@ const POOL_SIZE_MAX = 64;
 export class Producers {
   readonly #idle: { producer: ProducerSequence; since: number }[] = [];
 
-  async use<T>(call: (producer: ProducerSequence) => Promise<T>): Promise<T> {
+  /** Runs `call` with the next sequence number. A call that uses further numbers leaves the last one in its argument. */
+  async use<T>(call: (producer: ProducerSequence) => Promise<T>, isUsedUp = (_result: T) => true): Promise<T> {
     const idle = this.#idle.pop();
     const producer =
       idle && Date.now() - idle.since < IDLE_MAX_MS
@@ -17,7 +18,7 @@ export class Producers {
         : ProducerSequence.create({ producerId: randomUUID(), sequence: 1n });
     // A failed call may or may not have used its sequence number, so its producer does not return to the pool.
     const result = await call(producer);
-    if (this.#idle.length < POOL_SIZE_MAX) this.#idle.push({ producer, since: Date.now() });
+    if (isUsedUp(result) && this.#idle.length < POOL_SIZE_MAX) this.#idle.push({ producer, since: Date.now() });
     return result;
   }
 }

@@ -52,8 +52,18 @@ export class Transport {
     effect: Effect,
     options: InvokeOptions = {},
   ): Promise<Response> {
+    return this.invokeWith(method, () => request, effect, options);
+  }
+
+  /** Like `invoke`, but calls `request` just before each attempt is sent. */
+  invokeWith<Request extends object, Response>(
+    method: UnaryMethod<Request, Response>,
+    request: () => Request,
+    effect: Effect,
+    options: InvokeOptions = {},
+  ): Promise<Response> {
     return this.#retry(effect, options, (connection, timeoutMs) =>
-      connection.unary(method, request, timeoutMs, options.signal).catch((error: ServiceError) => {
+      connection.unary(method, request(), timeoutMs, options.signal).catch((error: ServiceError) => {
         throw this.#classify(connection, error, options.signal);
       }),
     );
@@ -130,8 +140,7 @@ export class Transport {
       } catch (error) {
         if (!(error instanceof TransientFailure)) {
           if (!maybeApplied || !(signal?.aborted || hidesEarlierAttempt(error, effect))) throw error;
-          const reason = error instanceof Error ? error.message : String(error);
-          throw new OutcomeUnknown(`${reason}; an earlier attempt may have taken effect`, { cause: error });
+          throw afterUncertainAttempt(error);
         }
         if (error.kind === "unknown" && effect !== "read") {
           if (effect === "once") throw new OutcomeUnknown(`the call may have taken effect: ${error.message}`);
@@ -159,8 +168,14 @@ export class Transport {
   }
 }
 
+/** Returns the error for a call that fails with `cause` after an attempt that may have taken effect. */
+export function afterUncertainAttempt(cause: unknown): OutcomeUnknown {
+  const reason = cause instanceof Error ? cause.message : String(cause);
+  return new OutcomeUnknown(`${reason}; an earlier attempt may have taken effect`, { cause });
+}
+
 /** Returns whether a retry can fail with `error` even though an earlier attempt succeeded. */
-function hidesEarlierAttempt(error: unknown, effect: Effect): boolean {
+export function hidesEarlierAttempt(error: unknown, effect: Effect): boolean {
   if (error instanceof NotFound) return effect === "delete";
   if (error instanceof Unavailable || error instanceof Unauthenticated || error instanceof PermissionDenied)
     return true;

@@ -287,18 +287,12 @@ class Queue(Inventory):
     async def _mutate(self, method: Any, target: inventory_pb2.Target, **more: Any) -> Mutation:
         mutated: list[inventory_pb2.MutationResult] = []
         while True:
-
-            async def call(producer: messages_pb2.ProducerSequence) -> Any:
-                request = method.request(target=target, producer=producer, **more)
-                return await self._session.cluster.call(method, request, Idempotency.IDEMPOTENT)
-
             try:
-                answer = await self._session.producers.number(call)
+                response = await self._session.mutator.mutate(method, method.request(target=target, **more))
             except DwellError as error:
                 if not mutated:
                     raise
                 raise OutcomeUnknown(f"interrupted after {len(mutated)} messages; call again: {error}") from error
-            response = answer.response
             mutated.extend(response.mutated)
             if not response.has_more:
                 return mutation(mutated)

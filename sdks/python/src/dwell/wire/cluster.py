@@ -16,7 +16,7 @@ import grpc.aio
 
 from dwell.errors import FailedPrecondition, InvalidArgument, NotFound, OutcomeUnknown, ResourceExhausted, Unavailable
 from dwell.options import Options
-from dwell.v1.methods import ACK, EXPIRE_NOW, EXTEND, NACK, PUBLISH, RECALL, RESCHEDULE, TRANSACT
+from dwell.v1.methods import ACK, EXPIRE_NOW, EXTEND, MUTATE_BATCH, NACK, PUBLISH, RECALL, RESCHEDULE, TRANSACT
 from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
 from dwell.wire.failures import Failure, deadline_error, describe
@@ -30,7 +30,7 @@ _SMALL_ATTEMPT_S = 10.0
 """The timeout for one attempt of a small call. An HTTP/2 proxy answers pings even if the node behind it is frozen."""
 _SMALL_BYTES = 16 * 1024
 _HAS_SMALL_RESPONSE = frozenset(
-    it.path for it in (PUBLISH, TRANSACT, ACK, NACK, EXTEND, RECALL, RESCHEDULE, EXPIRE_NOW)
+    it.path for it in (PUBLISH, TRANSACT, ACK, NACK, EXTEND, RECALL, RESCHEDULE, MUTATE_BATCH, EXPIRE_NOW)
 )
 _ATTEMPT_MIN_S = 0.1
 """The minimum timeout for one attempt. It applies even if less time remains before the call's deadline."""

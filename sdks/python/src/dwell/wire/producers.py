@@ -30,12 +30,15 @@ class ProducerPool:
 
     @contextmanager
     def next(self) -> Iterator[messages_pb2.ProducerSequence]:
-        """Reserves a producer for the duration of the block and yields its next sequence number."""
+        """Reserves a producer for the duration of the block and yields its next sequence number.
+
+        A block that uses further numbers leaves the last one in the yielded value, or 0 to discard the producer.
+        """
         producer = self._take()
         producer.sequence += 1
         # If the block raises, the sequence number may or may not have been used, so the producer is discarded.
         yield producer
-        if len(self._idle) < _POOL_SIZE_MAX:
+        if producer.sequence and len(self._idle) < _POOL_SIZE_MAX:
             self._idle.append((producer, time.monotonic()))
 
     def _take(self) -> messages_pb2.ProducerSequence:

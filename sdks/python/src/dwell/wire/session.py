@@ -9,6 +9,7 @@ import weakref
 from dwell.forks import after_fork, leak
 from dwell.options import Options
 from dwell.wire.cluster import Cluster
+from dwell.wire.mutator import Mutator
 from dwell.wire.producers import ProducerPool
 from dwell.wire.publisher import Publisher
 from dwell.wire.replies import ReplyQueue
@@ -38,6 +39,7 @@ class Session:
         """The lock that guards `direct_producers`. A thread holds it while publishing outside the event loop."""
         self.direct_producers = ProducerPool()
         self.publisher = Publisher(self.cluster, self.producers)
+        self.mutator = Mutator(self.cluster, self.producers)
         self.replies = ReplyQueue(self.cluster, self.publisher)
         self._settling: set[asyncio.Future[None]] = set()
         self._subscriptions: set[Subscription] = set()

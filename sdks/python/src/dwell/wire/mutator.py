@@ -1,0 +1,132 @@
+"""Batching of concurrent recalls and reschedules by message ID."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from typing import Any
+
+from dwell.errors import DwellError
+from dwell.v1 import inventory_pb2
+from dwell.v1.methods import MUTATE_BATCH, RECALL, RESCHEDULE
+from dwell.wire.cluster import Cluster, Idempotency
+from dwell.wire.method import Method
+from dwell.wire.producers import ProducerPool
+from dwell.wire.status import from_failure
+
+_BATCH_CALLS_MAX = 256
+"""The API's limit on requests per batch."""
+_TARGET_BYTES_MAX = 400
+"""The maximum size of a batched call's target. It keeps a full batch within the API's size limit."""
+_IN_FLIGHT_MAX = 4
+"""The number of requests in flight at which calls wait and form a larger batch."""
+_WAIT_MAX_S = 0.01
+"""The longest time for which calls wait, so that requests that are being retried do not hold them up."""
+_FIELDS = {RECALL.path: "recall", RESCHEDULE.path: "reschedule"}
+"""The field of `BatchedMutation` for each method that can be batched."""
+
+
+@dataclass(slots=True)
+class _Call:
+    field: str
+    request: Any
+    """The request. Once the call is in a batch, this is the copy that each attempt sends."""
+    response: asyncio.Future[inventory_pb2.MutationResponse]
+
+
+class Mutator:
+    """The sender of mutations. A call is sent at once if no other is in flight, and otherwise joins a batch."""
+
+    def __init__(self, cluster: Cluster, producers: ProducerPool) -> None:
+        self._cluster = cluster
+        self._producers = producers
+        self._in_flight = 0
+        self._waiting: list[_Call] = []
+        self._timer: asyncio.TimerHandle | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def mutate(
+        self, method: Method[Any, inventory_pb2.MutationResponse], request: Any
+    ) -> inventory_pb2.MutationResponse:
+        """Gives a request a producer sequence number, sends it, and returns its own response."""
+        is_idle = not self._in_flight and not self._waiting
+        if is_idle or method.path not in _FIELDS or not _is_batchable(request.target):
+            return await self._send_alone(method, request)
+
+        loop = asyncio.get_running_loop()
+        call = _Call(_FIELDS[method.path], request, loop.create_future())
+        self._waiting.append(call)
+        if not self._timer:
+            self._timer = loop.call_later(0 if self._in_flight < _IN_FLIGHT_MAX else _WAIT_MAX_S, self._flush)
+        try:
+            return await call.response
+        except asyncio.CancelledError:
+            # Withdraw the request, or a retry of its batch could change a message that the caller publishes next.
+            call.request.ClearField("target")
+            raise
+
+    async def _send_alone(
+        self, method: Method[Any, inventory_pb2.MutationResponse], request: Any
+    ) -> inventory_pb2.MutationResponse:
+        self._in_flight += 1
+        try:
+            with self._producers.next() as producer:
+                request.producer.CopyFrom(producer)
+                return (await self._cluster.call(method, request, Idempotency.IDEMPOTENT)).response
+        finally:
+            self._finish_request()
+
+    def _finish_request(self) -> None:
+        self._in_flight -= 1
+        if self._in_flight < _IN_FLIGHT_MAX:
+            self._flush()
+
+    def _flush(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+            self._timer = None
+        calls = [call for call in self._waiting if not call.response.done()]
+        self._waiting.clear()
+
+        for start in range(0, len(calls), _BATCH_CALLS_MAX):
+            self._in_flight += 1
+            task = asyncio.create_task(self._answer(calls[start : start + _BATCH_CALLS_MAX]))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+    async def _answer(self, calls: list[_Call]) -> None:
+        try:
+            for call, result in zip(calls, await self._send_batch(calls), strict=True):
+                if call.response.done():
+                    continue
+                if result.HasField("response"):
+                    call.response.set_result(result.response)
+                else:
+                    call.response.set_exception(from_failure(result.refused))
+        except DwellError as error:
+            for call in calls:
+                if not call.response.done():
+                    call.response.set_exception(error)
+        finally:
+            # Calls are left without a response only if this task was cancelled or has failed.
+            for call in calls:
+                call.response.cancel()
+            self._finish_request()
+
+    async def _send_batch(self, calls: list[_Call]) -> list[inventory_pb2.BatchedResult]:
+        with self._producers.next() as producer:
+            batch = inventory_pb2.MutateBatchRequest()
+            for sequence, call in enumerate(calls, producer.sequence):
+                producer.sequence = sequence
+                call.request.producer.CopyFrom(producer)
+                call.request = getattr(batch.mutations.add(**{call.field: call.request}), call.field)
+
+            results = (await self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT)).response.results
+            # Unless the last request has succeeded, some numbers may be unused.
+            if not results[-1].HasField("response"):
+                producer.sequence = 0
+            return list(results)
+
+
+def _is_batchable(target: inventory_pb2.Target) -> bool:
+    return target.HasField("message_id") and not target.forget_history and target.ByteSize() <= _TARGET_BYTES_MAX

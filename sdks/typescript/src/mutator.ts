@@ -1,0 +1,161 @@
+// Batching of concurrent recalls and reschedules by message ID.
+
+import { onAbort } from "./abort.js";
+import { OutcomeUnknown, ServerError } from "./errors.js";
+import {
+  type BatchedMutation,
+  type BatchedResult,
+  InventoryService,
+  type MutationResponse,
+  type NewTime,
+  type Target,
+} from "./generated/dwell/v1/inventory.js";
+import type { ProducerSequence } from "./generated/dwell/v1/messages.js";
+import type { Producers } from "./publish/producers.js";
+import type { UnaryMethod } from "./transport/connection.js";
+import { fromFailure } from "./transport/refusal.js";
+import { rejection } from "./transport/status.js";
+import { afterUncertainAttempt, hidesEarlierAttempt, type Transport } from "./transport/transport.js";
+
+const BATCH_CALLS_MAX = 256;
+/** The maximum size of a batched call's queue name and message ID. It keeps a full batch within the API's size limit. */
+const NAMES_BYTES_MAX = 400;
+/** The number of requests in flight at which calls wait and form a larger batch. */
+const IN_FLIGHT_MAX = 4;
+/** The longest time for which calls wait, so that requests that are being retried do not hold them up. */
+const WAIT_MAX_MS = 10;
+
+interface Call {
+  target: Target;
+  /** The new due time, or undefined for a recall. */
+  time?: NewTime;
+  state: "queued" | "sent" | "aborted";
+  resolve(response: MutationResponse): void;
+  reject(error: unknown): void;
+}
+
+/** The sender of mutations. A call is sent at once if no other is in flight, and otherwise joins a batch. */
+export class Mutator {
+  #inFlight = 0;
+  #waiting: Call[] = [];
+  #timer?: NodeJS.Timeout;
+
+  constructor(
+    private readonly transport: Transport,
+    private readonly producers: Producers,
+  ) {}
+
+  recall(target: Target, signal?: AbortSignal): Promise<MutationResponse> {
+    if (this.#joinsBatch(target)) return this.#enqueue(target, undefined, signal);
+    return this.sendAlone(InventoryService.recall, { target, producer: undefined }, signal);
+  }
+
+  reschedule(target: Target, time: NewTime, signal?: AbortSignal): Promise<MutationResponse> {
+    if (this.#joinsBatch(target)) return this.#enqueue(target, time, signal);
+    return this.sendAlone(InventoryService.reschedule, { target, time, producer: undefined }, signal);
+  }
+
+  /** Gives a request a producer sequence number, and sends it in a call of its own. */
+  sendAlone<Request extends { producer: ProducerSequence | undefined }>(
+    method: UnaryMethod<Request, MutationResponse>,
+    request: NoInfer<Request>,
+    signal?: AbortSignal,
+  ): Promise<MutationResponse> {
+    return this.#counted(
+      this.producers.use((producer) =>
+        this.transport.invoke(method, { ...request, producer }, "idempotent", { signal }),
+      ),
+    );
+  }
+
+  #joinsBatch({ queue, messageId, forgetHistory }: Target): boolean {
+    const isIdle = this.#inFlight === 0 && this.#waiting.length === 0;
+    if (isIdle || messageId === undefined || forgetHistory) return false;
+    return Buffer.byteLength(queue) + Buffer.byteLength(messageId) <= NAMES_BYTES_MAX;
+  }
+
+  async #enqueue(target: Target, time: NewTime | undefined, signal?: AbortSignal): Promise<MutationResponse> {
+    signal?.throwIfAborted();
+    let call: Call;
+    const response = new Promise<MutationResponse>((resolve, reject) => {
+      call = { target, time, state: "queued", resolve, reject };
+      this.#waiting.push(call);
+    });
+    if (this.#waiting.length === 1) {
+      // Waiting for the next tick lets the calls that are made together join the batch.
+      if (this.#inFlight < IN_FLIGHT_MAX) process.nextTick(() => this.#flush());
+      else this.#timer = setTimeout(() => this.#flush(), WAIT_MAX_MS);
+    }
+
+    const abort = () => {
+      const cause = signal?.reason;
+      call.reject(call.state === "sent" ? afterUncertainAttempt(cause) : cause);
+      call.state = "aborted";
+    };
+    return response.finally(onAbort(signal, abort));
+  }
+
+  #counted<T>(request: Promise<T>): Promise<T> {
+    this.#inFlight++;
+    return request.finally(() => {
+      this.#inFlight--;
+      if (this.#inFlight < IN_FLIGHT_MAX) this.#flush();
+    });
+  }
+
+  #flush(): void {
+    clearTimeout(this.#timer);
+    const calls = this.#waiting.filter((call) => call.state !== "aborted");
+    this.#waiting = [];
+    for (let start = 0; start < calls.length; start += BATCH_CALLS_MAX) {
+      void this.#sendBatch(calls.slice(start, start + BATCH_CALLS_MAX));
+    }
+  }
+
+  async #sendBatch(calls: Call[]): Promise<void> {
+    let maybeApplied = false;
+    const options = {
+      onUncertain: () => {
+        maybeApplied = true;
+      },
+      isAbandoned: () => calls.every((call) => call.state === "aborted"),
+    };
+    const send = (producer: ProducerSequence) => {
+      const first = producer.sequence;
+      producer.sequence += BigInt(calls.length - 1);
+      const request = () => ({
+        mutations: calls.map((call, index) => attempt(call, { ...producer, sequence: first + BigInt(index) })),
+      });
+      return this.transport.invokeWith(InventoryService.mutateBatch, request, "idempotent", options);
+    };
+
+    try {
+      // Unless the last request has succeeded, some numbers may be unused.
+      const { results } = await this.#counted(this.producers.use(send, ({ results }) => !!results.at(-1)?.response));
+      for (const [index, call] of calls.entries()) settle(call, results[index], maybeApplied);
+    } catch (error) {
+      for (const call of calls) call.reject(error);
+    }
+  }
+}
+
+/** Returns a call's request for an attempt that is about to be sent. */
+function attempt(call: Call, producer: ProducerSequence): BatchedMutation {
+  // Withdraw an aborted call, or a retry could change a message that its caller has published since.
+  if (call.state === "aborted") return { recall: { target: undefined, producer } };
+  call.state = "sent";
+  const { target, time } = call;
+  return time ? { reschedule: { target, time, producer } } : { recall: { target, producer } };
+}
+
+function settle(call: Call, result: BatchedResult | undefined, maybeApplied: boolean): void {
+  if (result?.response) {
+    call.resolve(result.response);
+  } else if (result?.refused) {
+    const refusal = fromFailure(result.refused);
+    const error = rejection(refusal) ?? new ServerError(refusal.message, refusal);
+    call.reject(maybeApplied && hidesEarlierAttempt(error, "idempotent") ? afterUncertainAttempt(error) : error);
+  } else {
+    call.reject(new OutcomeUnknown("the server's response has no result for this call"));
+  }
+}
