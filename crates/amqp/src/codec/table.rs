@@ -89,12 +89,65 @@ impl Table {
 
     /// Returns the value of the first entry with this name.
     pub fn get(&self, name: &str) -> Option<Value> {
-        self.entries().find(|entry| entry.name == name).map(|entry| entry.value)
+        self.values(name).next()
+    }
+
+    /// Returns the values of all entries with this name. No other entry is decoded.
+    pub fn values(&self, name: &str) -> impl Iterator<Item = Value> {
+        let named = encoded_entries(&self.0).filter(move |entry| entry.name == name.as_bytes());
+        named.filter_map(|entry| Value::read(&mut Reader::new(self.0.slice_ref(entry.value)), 0).ok())
+    }
+
+    /// Returns a copy that ends with the entries of `added`, and has no other entries with their names.
+    pub fn merged_with(&self, added: &TableWriter) -> Table {
+        let mut merged = Vec::with_capacity(self.0.len() + added.0.len());
+        for entry in encoded_entries(&self.0) {
+            if encoded_entries(&added.0).all(|new| new.name != entry.name) {
+                merged.extend_from_slice(entry.raw);
+            }
+        }
+        merged.extend_from_slice(&added.0);
+        Table(merged.into())
     }
 
     pub(super) fn write(&self, into: &mut BytesMut) {
         put_long_bytes(into, &self.0);
     }
+}
+
+/// The wire encoding of an entry, and its parts.
+struct EncodedEntry<'a> {
+    raw: &'a [u8],
+    name: &'a [u8],
+    /// The value, with its type tag.
+    value: &'a [u8],
+}
+
+/// Splits a valid table into its entries without decoding their values.
+fn encoded_entries(mut rest: &[u8]) -> impl Iterator<Item = EncodedEntry<'_>> {
+    std::iter::from_fn(move || {
+        let (name_bytes, following) = rest.split_first()?;
+        let (name, following) = following.split_at_checked((*name_bytes).into())?;
+        let value = following.get(..value_bytes(following)?)?;
+        let raw = rest.split_off(..1 + name.len() + value.len())?;
+        Some(EncodedEntry { raw, name, value })
+    })
+}
+
+/// Returns the size of the valid value at the start of `encoded`, including its type tag.
+fn value_bytes(encoded: &[u8]) -> Option<usize> {
+    let (tag, data) = encoded.split_first()?;
+    let data_bytes = match tag {
+        b'V' => 0,
+        b't' | b'b' | b'B' => 1,
+        b's' | b'u' => 2,
+        b'I' | b'i' | b'f' => 4,
+        b'D' => 5,
+        b'l' | b'L' | b'd' | b'T' => 8,
+        b'S' | b'x' | b'F' | b'A' => 4 + u32::from_be_bytes(*data.first_chunk()?) as usize,
+        _ => return None,
+    };
+    Some(1 + data_bytes)
 }
 
 fn check_entries(entries: &mut Reader, depth: usize) -> Result<(), Malformed> {
@@ -212,6 +265,11 @@ impl fmt::Debug for Table {
 pub struct TableWriter(BytesMut);
 
 impl TableWriter {
+    /// Returns true if no entry has been appended.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Appends an entry from another table, preserving its encoding.
     pub fn entry(&mut self, entry: &Entry) {
         self.0.put_slice(&entry.raw);
@@ -219,6 +277,8 @@ impl TableWriter {
 
     /// Appends a value of any type. Integers and floats are encoded with 64 bits (type tags `l` and `d`).
     pub fn value(&mut self, name: &str, value: &Value) {
+        // Allocate once for the name, its length, the type tag and any number.
+        self.0.reserve(name.len() + 2 + size_of::<u64>());
         put_short_bytes(&mut self.0, name.as_bytes());
         value.write(&mut self.0);
     }
@@ -306,6 +366,27 @@ mod tests {
         table.entries().filter(|entry| entry.name != "a").for_each(|entry| copied.entry(&entry));
         let copied = copied.finish();
         assert_eq!((copied.get("a"), copied.get("at")), (None, Some(Value::Timestamp(9))));
+    }
+
+    #[test]
+    fn lookups_and_merges_skip_values_of_every_type() {
+        let mut types = 0;
+        for tag in 0..=u8::MAX {
+            // The length of a sized value is 2, and its content is also a valid table and a valid array.
+            let data: &[u8] = if tag == b'A' { b"\0\0\0\x02VV\0\0" } else { b"\0\0\0\x02\0V\0\0" };
+            let mut reader = Reader::new([&[tag][..], data].concat().into());
+            let Ok(value) = Value::read(&mut reader, 0) else { continue };
+            let data = &data[..data.len() - reader.rest().len()];
+            let table = Table::parse([&b"\x01a"[..], &[tag], data, b"\x01bb\x01\x01bb\x02"].concat().into()).unwrap();
+            assert_eq!(table.get("a"), Some(value.clone()));
+            assert!(table.values("b").eq([1, 2].map(Value::Integer)));
+
+            let mut added = TableWriter::default();
+            added.integer("b", 3);
+            assert!(table.merged_with(&added).entries().map(|entry| entry.value).eq([value, Value::Integer(3)]));
+            types += 1;
+        }
+        assert_eq!(types, 18);
     }
 
     #[test]

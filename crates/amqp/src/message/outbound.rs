@@ -5,7 +5,7 @@ use dwell_client::{Death, Delivery, HeaderType, Message};
 
 use super::deaths;
 use super::delay::{DELAYS, X_DELAY, relative_ms, x_delay_ms};
-use crate::codec::{Delivered, Properties, TableWriter};
+use crate::codec::{Delivered, Properties, Table, TableWriter};
 use crate::headers::to_field_value;
 
 /// Returns the `basic.deliver` or `basic.get-ok` fields for `delivery`, using `tag` as the delivery tag.
@@ -75,20 +75,20 @@ fn with_history(properties: Properties, message: &Message, history: History<'_>)
     if properties.headers.is_none() && history.deaths.is_empty() && history.delivery_count.is_none() {
         return properties;
     }
-    let (headers, mut added) = (properties.headers.clone().unwrap_or_default(), TableWriter::default());
+    let no_headers = Table::default();
+    let headers = properties.headers.as_ref().unwrap_or(&no_headers);
+    let mut added = TableWriter::default();
     // An elapsed delay is negated, so that a consumer can republish the headers without delaying the message again.
     // The stored copy of `x-delay` shows whether it has elapsed, unless the message waited in its own queue.
     let has_elapsed = |delay_ms: &i64| {
         message.headers.get(X_DELAY).is_some_and(|stored| stored.starts_with('-'))
             || history.delayed_ms >= *delay_ms && history.delivery_count.is_none_or(|count| count == 0)
     };
-    if let Some(delay_ms) = x_delay_ms(&headers).filter(has_elapsed) {
+    if let Some(delay_ms) = x_delay_ms(headers).filter(has_elapsed) {
         added.integer(X_DELAY, -delay_ms);
     }
-    for entry in headers.entries() {
-        if let Some(name) = DELAYS.into_iter().find(|name| entry.name == *name)
-            && let Ok(Some(delay_ms)) = relative_ms(name, &entry.value)
-        {
+    for name in DELAYS {
+        for delay_ms in headers.values(name).filter_map(|value| relative_ms(name, &value).ok().flatten()) {
             added.integer(name, -delay_ms);
         }
     }
@@ -98,16 +98,12 @@ fn with_history(properties: Properties, message: &Message, history: History<'_>)
     if !history.deaths.is_empty() {
         deaths::write(&mut added, history.deaths, message, &properties);
     }
-    let added: Vec<_> = added.finish().entries().collect();
     if added.is_empty() {
         return properties;
     }
-    let mut table = TableWriter::default();
-    let kept = headers.entries().filter(|entry| added.iter().all(|new| new.name != entry.name));
-    kept.for_each(|entry| table.entry(&entry));
-    added.iter().for_each(|entry| table.entry(entry));
+    let headers = Some(headers.merged_with(&added));
     let expiration = properties.expiration.filter(|_| history.deaths.is_empty());
-    Properties { headers: Some(table.finish()), expiration, ..properties }
+    Properties { headers, expiration, ..properties }
 }
 
 #[cfg(test)]
