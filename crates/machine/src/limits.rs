@@ -70,8 +70,11 @@ pub const POSITION_BYTES_MAX: usize = 256;
 /// Maximum number of due timers to process in one timer tick. Any remaining timers wait for the next tick, so that
 /// other commands can run in between.
 pub const RELEASE_STEP_MAX: usize = 1000;
+/// The lowest [`crate::Release::limit`] that the leader chooses to keep confirms fast during a burst.
+pub const RELEASE_STEP_MIN: u32 = 250;
 /// Maximum number of delayed messages that one timer tick releases in place, by advancing a watermark. They do not count
-/// toward [`RELEASE_STEP_MAX`].
+/// toward [`RELEASE_STEP_MAX`]. Nor does a held message that is forwarded to its only target. It counts here as three
+/// releases, or as more if it is large or costly to route.
 pub const RELEASE_IN_PLACE_MAX: usize = 6000;
 /// Number of entries that may await a sweep in one namespace. A delivered and acknowledged message has two. Further rows
 /// are deleted immediately.

@@ -80,6 +80,15 @@ impl Router {
         };
     }
 
+    /// Returns whether anything but the routing key can decide where a message goes.
+    pub fn examines_content(&self) -> bool {
+        match &self.0 {
+            Table::Direct(_) | Table::Topic(_) | Table::Fanout(_) => false,
+            Table::Headers(_) => true,
+            Table::ConsistentHash(key, _) => !matches!(key, HashKey::RoutingKey),
+        }
+    }
+
     /// Finds the destinations that match a routing key and headers, and adds them to `found`.
     ///
     /// The cost of matching is subtracted from `budget`. If the budget reaches 0, routing stops and `found` may be

@@ -9,6 +9,7 @@ mod failed;
 mod failure_details;
 mod finished;
 mod fixture;
+mod forwarding;
 mod groups;
 mod group_order;
 mod growth;

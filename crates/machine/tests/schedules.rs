@@ -375,6 +375,23 @@ fn a_run_that_was_replaced_in_a_delayed_exchange_is_unfinished() {
 }
 
 #[test]
+fn a_run_that_was_routed_in_a_burst_finishes_before_the_sweep() {
+    let message = PublishMessage { exchange: "e".into(), delay_ms: 500, ..Default::default() };
+    let mut node = Node::new(&ScheduleDefinition { message: message.clone(), ..skipping(1000) });
+    let exchange = DeclareExchange { exchange: "e".into(), routes_when_due: true, ..Default::default() };
+    node.apply(Command::DeclareExchange(exchange));
+    node.apply(Command::Bind(Binding { exchange: "e".into(), destination: "q".into(), ..Default::default() }));
+    assert_eq!(node.advance(1000), [Stored]);
+    node.apply(Command::Publish(Publish { messages: vec![message; 200], producer: None }));
+
+    assert_eq!(node.advance(1000), [Overlapped]);
+    node.advance(999);
+    node.finish_one("q");
+    assert!(node.machine.garbage_entries() > 0);
+    assert_eq!(node.advance(1), [Stored]);
+}
+
+#[test]
 fn a_run_is_followed_through_an_exchange_to_every_queue() {
     for routes_when_due in [false, true] {
         let message = PublishMessage { exchange: "e".into(), delay_ms: 1500, ..Default::default() };

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use dwell_machine::Command;
-use dwell_machine::limits::RELEASE_STEP_MAX;
+use dwell_machine::limits::{RELEASE_STEP_MAX, RELEASE_STEP_MIN};
 use tokio::time::Instant;
 
 use super::pending::{ITEM_WEIGHT, Pending};
@@ -21,8 +21,6 @@ use super::pending::{ITEM_WEIGHT, Pending};
 const WINDOW: Duration = Duration::from_millis(100);
 /// The maximum total weight of the publishes in one [`WINDOW`] that counts as light traffic.
 const LIGHT_WEIGHT_MAX: usize = 250 * ITEM_WEIGHT;
-/// The smallest limit, in timers per tick.
-const LIMIT_MIN: u128 = 250;
 /// The rate that limited ticks must be able to reach at one tick per fastest round, in timers per millisecond.
 const TIMERS_PER_MS: u128 = 100;
 /// The number of slower rounds over which the estimate of the fastest round grows by a factor of e. The growth lets the
@@ -66,7 +64,7 @@ impl TickLimit {
     pub fn current(&self) -> Option<u32> {
         let weight: usize = self.published.iter().map(|(_, weight)| weight).sum();
         let round = self.fastest_round.filter(|_| (1..=LIGHT_WEIGHT_MAX).contains(&weight))?;
-        let limit = (round.as_micros() * TIMERS_PER_MS / 1000).max(LIMIT_MIN);
+        let limit = (round.as_micros() * TIMERS_PER_MS / 1000).max(RELEASE_STEP_MIN.into());
         u32::try_from(limit).ok().filter(|limit| (*limit as usize) < RELEASE_STEP_MAX)
     }
 }
@@ -79,7 +77,7 @@ mod tests {
     use super::super::pending::Batching;
     use super::*;
 
-    const SMALLEST: Option<u32> = Some(LIMIT_MIN as u32);
+    const SMALLEST: Option<u32> = Some(RELEASE_STEP_MIN);
 
     fn publish(messages: usize) -> Command {
         Command::Publish(Publish { messages: vec![PublishMessage::default(); messages], producer: None })

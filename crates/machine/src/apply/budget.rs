@@ -5,6 +5,10 @@ use crate::limits::{BACKGROUND_COST_MAX, BYTES_PER_COST_UNIT, COST_PER_COPY, DIS
 
 /// The cost of storing one additional copy of a message, which takes about 2 µs. The body is shared between copies.
 const COST_PER_ADDITIONAL_COPY: usize = 20;
+/// The cost of forwarding a held message to its only target, apart from its size and its routing.
+const COST_PER_FORWARDED: usize = 60;
+/// The cost that counts as one release in place.
+const COST_PER_RELEASE_IN_PLACE: usize = 20;
 
 /// Tracks the work done so far while applying the current log entry.
 #[derive(Debug, Default)]
@@ -21,8 +25,11 @@ pub(crate) struct Budget {
     pub firings: usize,
     /// The number of ready messages that were dequeued and leased to consumers.
     pub dispatched: usize,
-    /// The number of delayed messages that were released without writing a row.
+    /// The number of delayed messages that were released without writing a row, plus the equivalent of the forwarded
+    /// ones.
     pub released_in_place: usize,
+    /// The number of held messages that were forwarded to a queue which this log entry had already changed.
+    pub forwarded: usize,
     /// The number of group members that dispatch has found expired.
     pub expired: usize,
     /// The number of messages that were dead-lettered from full queues to make room for incoming dead letters.
@@ -55,6 +62,17 @@ impl Budget {
     pub fn charge_background(&mut self, routing: usize, messages: usize, bytes: usize) {
         self.background =
             self.background.saturating_add(routing + messages * COST_PER_COPY + bytes / BYTES_PER_COST_UNIT);
+    }
+
+    /// Charges the budget for a forwarded message. `is_modified` tells whether the entry has already changed its target.
+    pub fn charge_forwarded(&mut self, bytes: usize, is_modified: bool) {
+        self.charge_background(COST_PER_FORWARDED, 0, bytes);
+        self.forwarded += usize::from(is_modified);
+    }
+
+    /// Counts background work of the given cost as releases in place.
+    pub fn count_as_released_in_place(&mut self, cost: usize) {
+        self.released_in_place += cost / COST_PER_RELEASE_IN_PLACE;
     }
 
     /// Returns whether the work budget is used up. If it is, further background work must wait for a later log entry.

@@ -38,8 +38,12 @@ pub fn is_running(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<bool>
 pub fn is_unfinished(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<bool> {
     Ok(match messages::locate(store, queue, sequence)? {
         Some(found) => !found.state.is_parked(),
-        // A message that has left a holding queue has no state, but its record remains until it has been routed.
-        None => queue.kind() == QueueKind::Holding && message_records::find(store, queue.id, sequence)?.is_some(),
+        // A message that has left a holding queue has no state, but its record is not obsolete until it is routed.
+        None => {
+            queue.kind() == QueueKind::Holding
+                && !queue.garbage.ids().contains(sequence)
+                && message_records::find(store, queue.id, sequence)?.is_some()
+        }
     })
 }
 
@@ -110,6 +114,7 @@ impl HeldRun {
         }
         step.schedules.modify(self.schedule).extend_run(routed);
         step.schedules[self.schedule].write(step.store);
+        step.budget.charge_background(0, 1, 0);
         Ok(())
     }
 }

@@ -12,8 +12,8 @@ use crate::reply::Applied;
 use crate::state::mutation_rules::{Context, Reserved};
 use crate::state::{
     ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex, Leases, Meta,
-    OrderingGroups, Outboxes, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, ScheduleHandler,
-    Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
+    OrderingGroups, Outboxes, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, RouteCache,
+    ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -55,6 +55,7 @@ pub(crate) struct System<'a> {
 pub(crate) struct Scratch {
     pub outcomes: OutcomeCache,
     pub read_ahead: ReadAhead,
+    pub routes: RouteCache,
     /// The large messages that conflict resolution has read, without their content, by queue and sequence number.
     pub large_messages: BTreeMap<(u64, u64), Arc<MessageRecord>>,
     /// The queues for which this log entry has already emitted an [`Effect::Wake`].

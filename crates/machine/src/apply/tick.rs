@@ -10,7 +10,7 @@ use super::step::Step;
 use super::storage_limits;
 use super::topology::{cleanup, delete_queue, policy};
 use crate::limits::RELEASE_STEP_MAX;
-use crate::record::ForgetRecord;
+use crate::record::{DedupeKind, ForgetRecord, QueueKind, Ticket};
 use crate::reply::Reply;
 use crate::state::{DedupeIndex, State, TimerRow};
 use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode, key, malformed};
@@ -19,6 +19,9 @@ use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode
 const OUTCOME_BYTES: usize = 256;
 /// The cost of deleting the rows of one garbage entry.
 const COST_PER_SWEPT: usize = 20;
+/// The lateness of its sweep timer from which a holding queue has a backlog. Its due messages stay scheduled until they
+/// are routed, so they delay every later timer.
+const ROUTING_BACKLOG_MS: u64 = 100;
 
 /// Fires due timers, expires messages and runs cleanup until the log entry's work budget is used up. Use
 /// [`next_due_ms`] to find out whether work remains. `requested_limit` is [`crate::Release::limit`].
@@ -133,7 +136,7 @@ fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usi
 }
 
 /// Releases up to `limit` messages from the due index that are due and precede `next_timer`. Returns their number.
-/// Releases that write no rows have their own limit, and are not counted.
+/// Releases that write no rows and forwarded messages have their own limit, and are not counted.
 fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, limit: usize) -> StoreResult<usize> {
     let now = Timer::release(u64::MAX, Position { due_at_ms: step.clock.now_ms(), sequence: u64::MAX });
     let (until, mut released) = (next_timer.map_or(now, |next| next.min(now)), 0);
@@ -143,18 +146,35 @@ fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, li
     {
         if step.queues.live(timer.queue).is_none_or(|queue| storage_limits::blocks_release(step.meta, queue)) {
             step.due.cancel_releases(timer.queue);
+        } else if ticket.routes_due {
+            released += usize::from(!route_held(step, *timer, ticket)?);
         } else if delay::release(step, *timer, ticket)? {
             step.budget.released_in_place += 1;
         } else {
             released += 1;
-            if ticket.routes_due {
-                // Route the message immediately. If routing were deferred because the work budget ran out, messages
-                // with later due times could overtake this message.
-                follow_up::run(step)?;
-            }
         }
     }
     Ok(released)
+}
+
+/// Releases and routes a held message. Returns whether that was cheap enough to be counted as releases in place.
+fn route_held(step: &mut Step<'_, impl Store>, timer: Timer, ticket: &Ticket) -> StoreResult<bool> {
+    let is_modified = step.queues[timer.queue].is_modified();
+    let forwarded_before = step.budget.forwarded;
+    let cost_before = step.budget.background;
+
+    delay::release(step, timer, ticket)?;
+    // Route the message immediately. If routing were deferred because the work budget ran out, messages with later due
+    // times could overtake this message.
+    follow_up::run(step)?;
+
+    // Only the records that are stored in due order are read ahead, and a unique ID takes further lookups.
+    let is_read_ahead = ticket.key_due_ms != 0 && !ticket.moved && ticket.dedupe() != DedupeKind::Unique;
+    let is_cheap = is_modified && is_read_ahead && step.budget.forwarded > forwarded_before;
+    if is_cheap {
+        step.budget.count_as_released_in_place(step.budget.background - cost_before);
+    }
+    Ok(is_cheap)
 }
 
 fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: TimerRow) -> StoreResult<()> {
@@ -184,7 +204,8 @@ fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: Timer
         }
         TimerKind::Sweep => {
             if let Some(queue) = step.queues.try_modify(timer.queue) {
-                let has_backlog = queue.ready.has_released();
+                let is_late = step.clock.elapsed_ms().saturating_sub(timer.at_ms) >= ROUTING_BACKLOG_MS;
+                let has_backlog = queue.ready.has_released() || queue.kind() == QueueKind::Holding && is_late;
                 let deleted = queue.garbage.sweep(step.store, step.meta, step.timers, step.clock, has_backlog)?;
                 step.budget.charge_background(deleted * COST_PER_SWEPT, 0, 0);
             }

@@ -245,7 +245,8 @@ pub struct Extend {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Release {
     /// The maximum number of timers, expirations and cleanup steps to process. Both 0 and values above
-    /// [`crate::limits::RELEASE_STEP_MAX`] select that maximum. Releases that write no rows are not counted.
+    /// [`crate::limits::RELEASE_STEP_MAX`] select that maximum. Releases that fall under
+    /// [`crate::limits::RELEASE_IN_PLACE_MAX`] are not counted.
     #[prost(uint32, tag = "1")]
     pub limit: u32,
 }

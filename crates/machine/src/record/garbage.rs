@@ -32,7 +32,7 @@ impl GarbagePageRecord {
     }
 }
 
-/// The key of a [`crate::Table::Due`] row that dispatch has passed.
+/// The key of a [`crate::Table::Due`] row that dispatch or delayed routing has passed.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct DispatchedRecord {
     #[prost(uint32, tag = "1")]
@@ -43,7 +43,7 @@ pub(crate) struct DispatchedRecord {
     pub sequence: u64,
 }
 
-/// The keys of an acknowledged message's rows in `Messages`, `Places` and `MessageIds`.
+/// The keys of an acknowledged or forwarded message's rows in `Messages`, `Places` and `MessageIds`.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct AcknowledgedRecord {
     #[prost(fixed64, tag = "1")]

@@ -92,7 +92,9 @@ pub(crate) fn pending_delay_ms(content: &Content) -> Option<u64> {
 
 /// Negates `x-delay` to record that the delay has elapsed.
 pub fn mark_delay_applied(content: &mut Content) {
-    if let Some(delay_ms) = pending_delay_ms(content) {
-        content.headers.insert(DELAY_HEADER.to_owned(), format!("-{delay_ms}"));
+    if let Some(delay_ms) = pending_delay_ms(content)
+        && let Some(text) = content.headers.get_mut(DELAY_HEADER)
+    {
+        *text = (-delay_ms.cast_signed()).to_string();
     }
 }

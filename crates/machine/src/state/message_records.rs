@@ -164,7 +164,7 @@ pub fn erase(store: &mut impl Store, ids: &mut IdIndex, queue: u64, sequence: u6
     shared_bodies::release(store, ticket.shared_body)
 }
 
-/// Like [`erase`], for an acknowledged message. If it is keyed by due time, its rows become garbage instead.
+/// Like [`erase`], for an acknowledged or forwarded message. If it is keyed by due time, its rows become garbage instead.
 #[inline(always)] // As a call, it adds measurably to the instructions of every acknowledgement.
 pub fn erase_acknowledged(
     store: &mut impl Store,

@@ -153,7 +153,7 @@ impl Queue {
             owner,
             ready: ReadyIndex::restore(id, &row, due.watermark()),
             due,
-            garbage: Garbage::restore(id, row.garbage),
+            garbage: Garbage::restore(id, row.kind(), row.garbage),
             leases: LeaseTable::new(id),
             roster: Roster::restore(&row),
             dedupe: DedupeIndex::restore(id, row.dedupe_entries),

@@ -25,6 +25,7 @@ pub(crate) struct Topology {
     to: BTreeMap<Destination, BTreeSet<u64>>,
     /// The name of each exchange's alternate, which may be empty, paired with the exchange's ID.
     alternates: BTreeSet<(String, u64)>,
+    revision: u64,
 }
 
 /// An exchange.
@@ -59,6 +60,11 @@ impl Topology {
             Ok(())
         })?;
         Ok(topology)
+    }
+
+    /// Returns a number that changes whenever a route may have changed. It is not stored, so only equality is meaningful.
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// Returns the ID of an exchange.
@@ -110,6 +116,7 @@ impl Topology {
     pub fn add_exchange(&mut self, quotas: &mut UserQuotas, id: u64, record: ExchangeRecord) {
         let (owner, router) = (quotas.account(&record.declaration.owner), Router::new(&record.declaration));
         quotas.add(&owner, Resource::Exchanges, 1);
+        self.revision += 1;
         self.names.insert(record.declaration.exchange.clone(), id);
         self.alternates.insert((record.alternate().to_owned(), id));
         self.exchanges.insert(id, Exchange { record, owner, router, bindings: BTreeSet::new() });
@@ -120,6 +127,7 @@ impl Topology {
         let Some(Exchange { record, .. }) = self.exchanges.get_mut(&id) else { return };
         let alternate = if record.declaration.alternate.is_empty() { alternate } else { String::new() };
         if record.policy != policy || record.policy_alternate != alternate {
+            self.revision += 1;
             self.alternates.remove(&(record.alternate().to_owned(), id));
             (record.policy, record.policy_alternate) = (policy, alternate);
             self.alternates.insert((record.alternate().to_owned(), id));
@@ -130,6 +138,7 @@ impl Topology {
     /// Removes an exchange from memory and from the store. The exchange must have no bindings.
     pub fn remove_exchange(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: u64) -> Option<Exchange> {
         let exchange = self.exchanges.remove(&id)?;
+        self.revision += 1;
         self.alternates.remove(&(exchange.record.alternate().to_owned(), id));
         self.names.remove(&exchange.record.declaration.exchange);
         quotas.remove(&exchange.owner, Resource::Exchanges, 1);
@@ -166,6 +175,7 @@ impl Topology {
         let Some(exchange) = self.exchanges.get_mut(source) else { return };
         quotas.add(&exchange.owner, Resource::Bindings, 1);
         quotas.add(&exchange.owner, Resource::DefinitionBytes, binding.memory_bytes());
+        self.revision += 1;
         exchange.bindings.insert(id);
         exchange.router.bind(id, *destination, binding);
         self.to.entry(*destination).or_default().insert(id);
@@ -177,6 +187,7 @@ impl Topology {
     /// exchange's ID.
     pub fn remove_binding(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: u64) -> Option<u64> {
         let Bound { binding, source, destination } = self.bindings.remove(&id)?;
+        self.revision += 1;
         store.delete(Table::Bindings, &key::id(id));
         self.ids.remove(&binding);
         if let Some(ids) = self.to.get_mut(&destination) {
@@ -228,6 +239,25 @@ impl Topology {
             return Err(Refusal::TooManyTargets { limit: TARGETS_MAX });
         }
         Ok(queues)
+    }
+
+    /// Like [`Self::route`], for all messages that have only this routing key and that no exchange delays. Returns
+    /// `None` if routing fails, or if an exchange on the way examines more than the key.
+    pub fn route_by_key(&self, exchange: &str, routing_key: &str, budget: &mut usize) -> Option<BTreeSet<u64>> {
+        let mut queues = BTreeSet::new();
+        let mut examines_content = false;
+        let destinations = |exchange: &Exchange| {
+            examines_content |= exchange.router.examines_content();
+            if examines_content {
+                return BTreeSet::new();
+            }
+            self.destinations(exchange, &[routing_key], Headers::NONE, budget)
+        };
+        self.walk(self.find(exchange)?, destinations, |queue| {
+            queues.insert(queue);
+            queues.len() <= TARGETS_MAX
+        });
+        (!examines_content && *budget > 0 && queues.len() <= TARGETS_MAX).then_some(queues)
     }
 
     /// Returns whether a message published to the exchange `first` could reach any queue. Passing `None` for

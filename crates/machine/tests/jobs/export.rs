@@ -8,7 +8,7 @@ use crate::jobs::held::{HOLDING, delayed, later};
 
 const MINUTE_MS: u64 = 60_000;
 
-fn export(node: &Node, queue: &str) -> Vec<Exported> {
+pub fn export(node: &Node, queue: &str) -> Vec<Exported> {
     let mut messages = Vec::new();
     let mut cursor = Some(bytes::Bytes::new());
     while let Some(at) = cursor {

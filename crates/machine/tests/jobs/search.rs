@@ -10,7 +10,7 @@ fn prefix(text: &str) -> Filter {
 }
 
 /// Runs a search one record at a time, and calls `between` with the number of each step before it.
-fn search(
+pub fn search(
     node: &mut Node,
     queue: Option<&str>,
     filter: Filter,

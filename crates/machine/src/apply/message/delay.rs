@@ -34,6 +34,7 @@ pub fn must_follow_release(
 }
 
 /// Releases the first scheduled message of a live queue, which has become due. Returns whether that wrote no rows.
+/// A held message is left for [`super::follow_up`] to route.
 pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: &Ticket) -> StoreResult<bool> {
     let position = Position { due_at_ms: timer.at_ms, sequence: timer.sequence }.unranked(ticket.rank_offset);
     if ticket.is_expired(position.due_at_ms) {
@@ -41,22 +42,38 @@ pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: &Ticket) -
         return removal::expire(step, timer.queue, position.sequence, ticket).map(|()| false);
     }
     step.applied.released.push(Released { queue: timer.queue, due_ms: timer.at_ms });
+    if ticket.routes_due {
+        return release_held(step, timer.queue, position, ticket).map(|()| false);
+    }
     // The first change to a queue in a log entry pays for writing its record, counts and leases.
     let is_modified = step.queues[timer.queue].is_modified();
     let queue = step.queues.modify(timer.queue);
-    let may_leave = ticket.routes_due || ticket.zero_ttl || ticket.is_expired(step.clock.now_ms());
+    let may_leave = ticket.zero_ttl || ticket.is_expired(step.clock.now_ms());
     let must_wait = ticket.is_group_member() || queue.leases.is_successor(position.sequence);
-    if !may_leave && !must_wait && queue.due.can_release_in_place(position) {
+    if !may_leave && !must_wait && queue.due.can_release_in_place(position, ticket) {
         let overflowed = queue.totals.overflowed;
         step.due.release_in_place(queue, position, ticket);
         dispatch::admit(step, timer.queue, position, ticket, Origin::ReleasedInPlace)?;
         return Ok(is_modified && step.queues[timer.queue].totals.overflowed == overflowed);
     }
     unschedule(step, timer.queue, position, ticket);
-    if ticket.routes_due {
-        removal::end(step, timer.queue, position.sequence, ticket, Removal::Routed)?;
-    } else {
-        dispatch::admit(step, timer.queue, position, ticket, Origin::Unindexed(None))?;
-    }
+    dispatch::admit(step, timer.queue, position, ticket, Origin::Unindexed(None))?;
     Ok(false)
+}
+
+/// Takes a due message out of its holding queue, to be routed.
+fn release_held(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    position: Position,
+    ticket: &Ticket,
+) -> StoreResult<()> {
+    let queue = step.queues.modify(queue_id);
+    if !ticket.is_group_member() && queue.due.can_release_in_place(position, ticket) {
+        step.due.release_in_place(queue, position, ticket);
+        queue.garbage.add_dispatched(queue.due.key_priority(ticket.priority).into(), position);
+    } else {
+        unschedule(step, queue_id, position, ticket);
+    }
+    removal::end(step, queue_id, position.sequence, ticket, Removal::Routed)
 }

@@ -6,12 +6,13 @@
 
 use super::enqueue::Draft;
 use super::fan_out::Progress;
+use super::targets::Targets;
 use super::{fan_out, removal};
 use crate::apply::overlap::HeldRun;
 use crate::apply::step::{Departure, Step};
 use crate::command::{Due, release_push_headers};
 use crate::effect::Effect;
-use crate::limits::CASCADE_COPIES_MAX;
+use crate::limits::{CASCADE_COPIES_MAX, ROUTING_COST_MAX};
 use crate::record::{Disposition, MessageRecord};
 use crate::state::{held, message_records};
 use crate::store::{Position, Store, StoreRead, StoreResult};
@@ -25,12 +26,11 @@ pub fn send(
     let Departure { queue_id, row, .. } = departure;
     held::mark_delay_applied(&mut message.content);
     release_push_headers(&mut message.content.headers, &step.queues[*queue_id].name);
-    // Routing resumes at the delayed exchange, which is not always the exchange that the message was published to.
-    let exchange = held::exchange_of(&step.queues[*queue_id]).unwrap_or_default().to_owned();
-    let found = fan_out::targets(step, &exchange, &message.routing_key, &message);
+    let found = find_targets(step, *queue_id, &message);
     let Some(mut targets) = found.filter(|targets| !targets.queues.is_empty() || row.reached > 0) else {
         if row.retained_at_ms == 0 {
             step.queues.modify(*queue_id).totals.unroutable += 1;
+            let exchange = exchange_name(step, *queue_id);
             step.emit(Effect::Unroutable { exchange, routing_key: message.routing_key.clone() });
         }
         return Ok(fan_out::blocked(step, &message));
@@ -43,7 +43,8 @@ pub fn send(
     draft.row.is_tracked = !draft.row.deaths.is_empty();
     draft.row.preserve_version(departure.sequence);
     draft.row.cascade_copies = cascade_copies.saturating_mul(targets.queues.len() as u32).min(CASCADE_COPIES_MAX);
-    if !at_least_once {
+    let forwarding_target = fan_out::forwarding_target(step, &targets, &draft).filter(|_| row.reached == 0);
+    if !at_least_once && forwarding_target.is_none() {
         fan_out::skip_full(step, &mut targets, &draft)?;
     }
     if row.reached == 0 {
@@ -51,12 +52,36 @@ pub fn send(
         let disposition = if is_awaited && targets.queues.is_empty() { Disposition::Lost } else { Disposition::None };
         removal::record_departure(step, departure, disposition);
     }
-    let progress = fan_out::store_batch(step, draft, &targets, row.reached, place)?;
+    let progress = match forwarding_target {
+        Some(target) => fan_out::forward(step, draft, target)?,
+        None => fan_out::store_batch(step, draft, &targets, row.reached, place)?,
+    };
     for run in runs {
         let last = if let Progress::Reached(last) = progress { last } else { u64::MAX };
         run.track_routed(step, targets.queues.range(row.reached + 1..=last).copied())?;
     }
     Ok(progress)
+}
+
+/// Routes a message whose delay has been applied. See [`fan_out::targets`] for the result.
+fn find_targets(step: &mut Step<'_, impl Store>, holding: u64, message: &MessageRecord) -> Option<Targets> {
+    debug_assert_eq!(held::pending_delay_ms(&message.content), None, "no other exchange may delay the message");
+    if message.additional_keys.is_empty() {
+        let mut budget = ROUTING_COST_MAX;
+        let queues = step.scratch.routes.find(step.topology, &step.queues[holding], &message.routing_key, &mut budget);
+        step.budget.charge_background(ROUTING_COST_MAX - budget, 0, 0);
+        if let Some(queues) = queues {
+            return Some(queues.into());
+        }
+    }
+
+    let exchange = exchange_name(step, holding);
+    fan_out::targets(step, &exchange, &message.routing_key, message)
+}
+
+/// Returns the exchange at which routing resumes. It is not always the one that the message was published to.
+fn exchange_name(step: &Step<'_, impl Store>, holding: u64) -> String {
+    held::exchange_of(&step.queues[holding]).unwrap_or_default().to_owned()
 }
 
 /// Returns the due time and rank of a member of a group. It keeps them, so that it is not overtaken by the members that

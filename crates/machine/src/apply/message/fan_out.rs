@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use super::conflict::Identity;
 use super::enqueue::Draft;
 use super::targets::{Routes, Targets};
-use super::{conflict, overflow, version};
+use super::{conflict, enqueue, overflow, version};
 use crate::apply::step::Step;
 use crate::command::{Due, OnConflict, keys_bytes};
 use crate::limits::{BACKGROUND_COST_MAX, FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
 use crate::record::{HistoryEvent, HistoryEventKind, MessageRecord, Ticket, encoded_len};
 use crate::refusal::Refusal;
-use crate::state::shared_bodies;
+use crate::state::{Load, shared_bodies};
 use crate::store::{Position, Store, StoreResult, key};
 
 /// The approximate size of the keys and index rows of one copy.
@@ -26,6 +26,8 @@ const COPY_OVERHEAD_BYTES: usize = 128;
 pub enum Progress {
     /// Every target queue, if any, has its copy.
     Done,
+    /// The only target queue has its copy, from [`forward`].
+    Forwarded,
     /// More batches remain. Contains the ID of the last queue in this batch.
     Reached(u64),
     /// Nothing was stored, and the message must be retained.
@@ -95,6 +97,32 @@ fn needs_room(step: &mut Step<'_, impl Store>, queue_id: u64, copy: &Draft) -> S
     Ok(conflict::growth(step, queue_id, copy.on_conflict, identity, copy.load())?.is_none())
 }
 
+/// Returns the target of a message that can be [forwarded](forward): it has one, which has room for it, and it can
+/// meet neither a conflict nor a group there.
+pub fn forwarding_target(step: &Step<'_, impl Store>, targets: &Targets, draft: &Draft) -> Option<u64> {
+    let target = targets.queues.first().copied().filter(|_| targets.queues.len() == 1)?;
+    let queue = &step.queues[target];
+    let row = &draft.row;
+    let may_conflict =
+        row.conflict_action.is_some() || !row.content.message_id.is_empty() && queue.newest_version() != 0;
+    let is_plain = !may_conflict && row.group.is_empty() && row.shared_body == 0 && targets.delay_ms.is_none();
+    (is_plain && queue.fits(draft.load(), Load::default())).then_some(target)
+}
+
+/// Stores a held message in its [only target](forwarding_target). The result is that of [`store_batch`], at less cost.
+pub fn forward(step: &mut Step<'_, impl Store>, draft: Draft, target: u64) -> StoreResult<Progress> {
+    let bytes = draft.row.content.body.len() + row_bytes(&draft.row);
+    step.budget.charge_forwarded(bytes, step.queues[target].is_modified());
+    step.meta.count_copied(bytes + COPY_OVERHEAD_BYTES);
+    enqueue::insert(step, target, draft)?;
+    Ok(Progress::Forwarded)
+}
+
+/// Returns the size of one copy of a message, without its body.
+fn row_bytes(row: &MessageRecord) -> usize {
+    row.content.copy_bytes() + keys_bytes(&row.additional_keys) + row.deaths.iter().map(encoded_len).sum::<usize>()
+}
+
 /// Copies a message to the next batch of target queues, skipping queue IDs up to and including `after`. A copy that
 /// has no conflict to resolve takes the due time and rank in `place`, if there is one.
 pub fn store_batch(
@@ -104,10 +132,8 @@ pub fn store_batch(
     after: u64,
     place: Option<Position>,
 ) -> StoreResult<Progress> {
-    let row = &draft.row;
-    let (body_bytes, copy_bytes) =
-        (row.content.body.len(), row.content.copy_bytes() + keys_bytes(&row.additional_keys));
-    let row_bytes = copy_bytes + row.deaths.iter().map(encoded_len).sum::<usize>();
+    let body_bytes = draft.row.content.body.len();
+    let row_bytes = row_bytes(&draft.row);
     // Each batch reads and stores the body once, so a larger body needs a larger batch to amortize that cost.
     let batch_max = (FAN_OUT_BATCH_BYTES_MAX.max(body_bytes) / row_bytes.max(1)).max(1);
     let mut remaining = targets.queues.iter().copied().filter(|target| *target > after);

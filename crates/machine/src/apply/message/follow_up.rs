@@ -108,6 +108,9 @@ fn must_wait_for_space(step: &Step<'_, impl Store>, Departure { queue_id, row, .
 fn record(step: &mut Step<'_, impl Store>, mut departure: Departure, progress: Progress) -> StoreResult<()> {
     match progress {
         Progress::Done => removal::erase(step, departure.queue_id, departure.sequence, &departure.row.ticket)?,
+        Progress::Forwarded => {
+            removal::erase_forwarded(step, departure.queue_id, departure.sequence, &departure.row.ticket)?;
+        }
         Progress::Reached(queue_id) => {
             departure.row.reached = queue_id;
             defer(step, &departure)?;

@@ -175,6 +175,19 @@ pub fn erase(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, tick
     message_records::erase(step.store, step.ids, queue_id, sequence, ticket)
 }
 
+/// Like [`erase`], for a held message that has been forwarded. In a burst, its rows are left to a sweep.
+pub fn erase_forwarded(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    ticket: &Ticket,
+) -> StoreResult<()> {
+    if ticket.is_tracked {
+        versions::untrack(step.store, step.meta, ticket.message_id)?;
+    }
+    message_records::erase_acknowledged(step.store, step.ids, step.queues.modify(queue_id), sequence, ticket)
+}
+
 /// Removes a message whose TTL has expired.
 pub fn expire(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
     end(step, queue_id, sequence, ticket, Removal::Died(DeathReason::Expired))

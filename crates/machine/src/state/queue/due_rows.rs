@@ -41,9 +41,11 @@ impl DueRows {
         if self.is_holding { 0 } else { key::priority(priority) }
     }
 
+    /// Returns whether the watermark can pass a message. A holding queue's rows cannot become ready there, because their
+    /// keys lack the priority.
     #[inline]
-    pub fn can_release_in_place(&self, position: Position) -> bool {
-        !self.is_holding && position >= self.watermark()
+    pub fn can_release_in_place(&self, position: Position, ticket: &Ticket) -> bool {
+        self.is_holding == ticket.routes_due && position >= self.watermark()
     }
 
     /// Returns the [priorities](Self::key_priority) that have scheduled messages.

@@ -1,7 +1,7 @@
 //! Defers the deletion of delayed messages' rows until a burst has been delivered.
 //!
-//! Dispatch and acks only list the rows that they make obsolete. If the queue is keeping up, those rows are deleted at
-//! the end of the log entry. Otherwise, the list is stored as a *page*, and a *sweep* deletes the rows later.
+//! Dispatch, acks and delayed routing only list the rows that they make obsolete. If the queue is keeping up, those rows
+//! are deleted at the end of the log entry. Otherwise, the list is stored as a *page*, and a *sweep* deletes them later.
 //!
 //! Lookups need not consult the pages. A message exists only if an index row or a lease gives it a state, and a `Due`
 //! row behind the cursor gives it none. Only the ID index must hide its obsolete rows, because its lookups are limited
@@ -9,7 +9,7 @@
 
 use super::obsolete_ids::ObsoleteIds;
 use crate::limits::{GARBAGE_MAX, SWEEP_DELAY_MS_MAX};
-use crate::record::{AcknowledgedRecord, DispatchedRecord, GarbagePageRecord, GarbageRecord};
+use crate::record::{AcknowledgedRecord, DispatchedRecord, GarbagePageRecord, GarbageRecord, QueueKind};
 use crate::state::clock::Clock;
 use crate::state::meta::Meta;
 use crate::state::timers::Timers;
@@ -37,12 +37,12 @@ pub(crate) struct Garbage {
 }
 
 impl Garbage {
-    pub(super) fn restore(queue_id: u64, row: Option<GarbageRecord>) -> Garbage {
+    pub(super) fn restore(queue_id: u64, kind: QueueKind, row: Option<GarbageRecord>) -> Garbage {
         Garbage {
             queue_id,
             row: row.unwrap_or_default(),
             pending: GarbagePageRecord::default(),
-            ids: ObsoleteIds::default(),
+            ids: ObsoleteIds::new(kind),
         }
     }
 
@@ -71,7 +71,7 @@ impl Garbage {
         &self.ids
     }
 
-    /// Adds the `Due` row of a message that was released in place, and has been dispatched.
+    /// Adds the `Due` row of a message that was released in place, and has been dispatched or routed.
     #[inline]
     pub fn add_dispatched(&mut self, priority: u32, Position { due_at_ms, sequence }: Position) {
         self.pending.dispatched.push(DispatchedRecord { priority, due_at_ms, sequence });
@@ -172,10 +172,12 @@ impl Garbage {
         for it in &acknowledged {
             store.delete(Table::Places, &key::message(queue, it.sequence));
         }
-        acknowledged.retain(|it| it.message_id != 0);
+        acknowledged.retain(|it| self.ids.tracks(it));
         acknowledged.sort_unstable_by_key(|it| it.message_id);
         for it in &acknowledged {
-            store.delete(Table::MessageIds, &key::message_id(queue, it.message_id, it.sequence));
+            if it.message_id != 0 {
+                store.delete(Table::MessageIds, &key::message_id(queue, it.message_id, it.sequence));
+            }
             self.ids.remove(it);
         }
     }

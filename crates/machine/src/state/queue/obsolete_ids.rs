@@ -4,7 +4,7 @@ use std::collections::hash_map::Entry;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::record::AcknowledgedRecord;
+use crate::record::{AcknowledgedRecord, QueueKind};
 
 /// The maximum number of obsolete rows with one ID. Every lookup of that ID reads them, and blocks apply meanwhile.
 const PER_ID_MAX: usize = 64;
@@ -15,9 +15,21 @@ pub(crate) struct ObsoleteIds {
     /// The number of rows, by ID hash.
     counts: FxHashMap<u64, usize>,
     sequences: FxHashSet<u64>,
+    /// Whether `sequences` includes the messages without an ID. In a holding queue, nothing else tells the record of a
+    /// routed message from that of one which is still being routed.
+    tracks_all: bool,
 }
 
 impl ObsoleteIds {
+    pub(super) fn new(kind: QueueKind) -> ObsoleteIds {
+        ObsoleteIds { tracks_all: kind == QueueKind::Holding, ..ObsoleteIds::default() }
+    }
+
+    #[inline]
+    pub(super) fn tracks(&self, message: &AcknowledgedRecord) -> bool {
+        self.tracks_all || message.message_id != 0
+    }
+
     #[inline]
     pub fn count(&self, hash: u64) -> usize {
         self.counts.get(&hash).copied().unwrap_or(0)
@@ -36,6 +48,8 @@ impl ObsoleteIds {
     pub(super) fn insert(&mut self, message: &AcknowledgedRecord) {
         if message.message_id != 0 {
             *self.counts.entry(message.message_id).or_default() += 1;
+        }
+        if self.tracks(message) {
             self.sequences.insert(message.sequence);
         }
     }
