@@ -7,6 +7,9 @@ COMPARED := --workloads a,b
 LATENESS_OUTPUT := $(ROOT)/target/bench/lateness
 LATENESS = $(BENCH) run --workloads d --seconds 4 --rounds $(or $(ROUNDS),3) --output $(LATENESS_OUTPUT) \
 	--nats $(TOOLS_DIR)/bin/nats-server --rabbitmq $(TOOLS_DIR)/rabbitmq-recent/lib/rabbitmq/sbin
+RATIOS_OUTPUT := $(ROOT)/target/bench/ratios
+RATIOS = --rounds $(or $(ROUNDS),3) --output $(RATIOS_OUTPUT)
+BEFORE_SERVER = $(abspath $(or $(BEFORE),$(error set BEFORE to the other dwell binary)))
 
 ## ARGS go to dwell-bench, which runs in the repository's root. DWELL names another server binary. Results are in target/bench.
 
@@ -60,8 +63,24 @@ namespaces: build ## measure the scaling and idle cost of namespaces (10 minutes
 	$(RESTORE_OWNER)
 
 compare: build ## compare with the dwell binary BEFORE: ROUNDS (6)
-	cd $(ROOT) && $(BENCH) run --systems dwell --before $(abspath $(or $(BEFORE),$(error set BEFORE to the other dwell binary))) \
-		--rounds $(or $(ROUNDS),6) $(or $(ARGS),$(COMPARED))
+	cd $(ROOT) && $(BENCH) run --systems dwell --before $(BEFORE_SERVER) --rounds $(or $(ROUNDS),6) $(or $(ARGS),$(COMPARED))
+
+orders: build ## measure recalls in a deep backlog, optionally also with BEFORE (an hour): ROUNDS (3)
+	cd $(ROOT) && $(BENCH) orders $(if $(BEFORE),--before $(abspath $(BEFORE))) --rounds $(or $(ROUNDS),3) $(ARGS)
+
+# A failed step does not stop the others. The last step reports its rows as not measured.
+ratios: export FEATURES := full
+ratios: build setup-postgres ## check the ratios to BEFORE against their targets (an hour); ARGS go to `orders`: ROUNDS (3)
+	rm -f $(RATIOS_OUTPUT)/results.jsonl
+	-$(BENCH) orders --before $(BEFORE_SERVER) $(RATIOS) --workloads cached,warm,slow,turnover $(ARGS)
+	-$(BENCH) outbox --baseline $(BEFORE_SERVER) $(RATIOS) --workloads bulk
+	-$(BENCH) run --systems dwell --before $(BEFORE_SERVER) $(RATIOS) --workloads a,c,d --burst 200k --burst-publish-rate 10000 \
+		--only "1 KiB, 4x256, 1 queue" "delayed, shuffled" "shuffled, 100 B" "delayed exchange"
+	$(BENCH) ratios --output $(RATIOS_OUTPUT)
+
+steady: build setup-bench-plots ## run orders on three nodes for an hour, and plot lateness, memory and disk use
+	cd $(ROOT) && $(BENCH) steady $(ARGS)
+	$(TOOLS_DIR)/bench/bin/python plot_steady.py $(ROOT)/target/bench/steady.jsonl $(ROOT)/docs/images/steady.svg
 
 attacks: build ## measure the effect of an abusive user on the others: optionally also with BEFORE
 	cd $(ROOT) && $(BENCH) attacks $(if $(BEFORE),--before $(abspath $(BEFORE))) $(ARGS)

@@ -12,7 +12,10 @@ use crate::backup::BackupArguments;
 use crate::console::ConsoleArguments;
 use crate::import::ImportArguments;
 use crate::namespaces::NamespaceArguments;
+use crate::orders::OrderArguments;
 use crate::outbox::OutboxArguments;
+use crate::results::BEFORE;
+use crate::steady::SteadyArguments;
 use crate::systems::{NODES, Programs};
 use crate::workloads::{Contestant, Group, parse_count};
 
@@ -50,6 +53,12 @@ pub enum Command {
     Outbox(OutboxArguments),
     /// Benchmark backups to S3: the cost of the archive, the speed of replay, and the size of a second backup
     Backup(BackupArguments),
+    /// Measure recalls by ID in a deep backlog, on a normal and on a slow disk
+    Orders(OrderArguments),
+    /// Publish, recall and consume orders for an hour, and sample lateness, memory and disk use
+    Steady(SteadyArguments),
+    /// Check the ratios between two builds in earlier results against their targets
+    Ratios(ReportArguments),
     /// Generate tables and plots from earlier results
     Report(ReportArguments),
     /// Generate the load described on standard input
@@ -136,7 +145,7 @@ pub struct QuickArguments {
     pub paths: Paths,
 }
 
-/// The arguments for the `report` subcommand.
+/// The arguments for the `report` and `ratios` subcommands.
 #[derive(Debug, Clone, Args)]
 pub struct ReportArguments {
     /// Directory to read results from and write the report to
@@ -151,7 +160,7 @@ impl RunArguments {
         anyhow::ensure!(nodes == NODES || self.systems == [Kind::Dwell], "`--nodes {nodes}` needs `--systems dwell`");
         let mut contestants = self.paths.contestants(dwell, &self.systems, nodes);
         if let Some(before) = &self.before {
-            for (label, kind) in [("before", Kind::Dwell), ("before-amqp", Kind::DwellAmqp)] {
+            for (label, kind) in [(BEFORE, Kind::Dwell), ("before-amqp", Kind::DwellAmqp)] {
                 if self.systems.contains(&kind) {
                     let programs = self.paths.programs(&existing(before)?);
                     contestants.push(Contestant { label: label.to_owned(), kind, programs, nodes });

@@ -144,7 +144,7 @@ async fn lag_seconds(fixture: &Fixture) -> anyhow::Result<f64> {
 }
 
 /// Waits until everything that has been confirmed is in the archive. Fails if the archive has a gap.
-async fn wait_archived(fixture: &Fixture) -> anyhow::Result<()> {
+pub async fn wait_archived(fixture: &Fixture) -> anyhow::Result<()> {
     let start = Instant::now();
     until("the archive catches up", async || Ok(start.elapsed().as_secs_f64() > lag_seconds(fixture).await? + 1.0))
         .await?;

@@ -1,6 +1,8 @@
 //! `dwell-bench` benchmarks Dwell against other brokers or builds. See `bench/README.md`.
 
 mod usage;
+mod files;
+mod quiet;
 mod results;
 mod assignment;
 mod drivers;
@@ -15,6 +17,8 @@ mod console;
 mod outbox;
 mod backup;
 mod import;
+mod orders;
+mod steady;
 mod arguments;
 mod runner;
 
@@ -64,6 +68,9 @@ async fn run(command: Command, dwell: Option<&Path>) -> anyhow::Result<()> {
         Command::Import(arguments) => import::run(&arguments, &dwell()?).await,
         Command::Outbox(arguments) => outbox::run(&arguments, &dwell()?).await,
         Command::Backup(arguments) => backup::run(&arguments, &dwell()?).await,
+        Command::Orders(arguments) => orders::run(&arguments, &dwell()?).await,
+        Command::Steady(arguments) => steady::run(&arguments, &dwell()?).await,
+        Command::Ratios(arguments) => report::targets::check(&arguments.output),
         Command::Report(arguments) => report::write(&arguments.output),
         Command::Load => load::serve().await,
     }

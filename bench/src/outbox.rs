@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::namespaces::table::compare;
+use crate::namespaces::table::{Measurements, measure_rounds, render};
+use crate::results::{self, BEFORE, Line, Outcome, REFERENCE, Results};
 
 /// Arguments for the `outbox` subcommand.
 #[derive(Debug, Clone, Args)]
@@ -21,7 +22,7 @@ pub struct OutboxArguments {
     /// Number of rounds
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Another `dwell` binary to compare with, in `commits` and `snapshot`
+    /// Another `dwell` binary to compare with
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// Number of transactions in `bulk`, each of which inserts 1000 rows
@@ -33,6 +34,9 @@ pub struct OutboxArguments {
     /// Number of rows that `snapshot` relays before it measures
     #[arg(long, default_value_t = 1_000_000)]
     snapshot_rows: u64,
+    /// Output directory for results
+    #[arg(long, default_value = "target/bench")]
+    output: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -45,28 +49,60 @@ enum Workload {
     Snapshot,
 }
 
-/// Runs the benchmarks and prints their results.
+/// Runs the benchmarks and prints and records their results.
 pub async fn run(arguments: &OutboxArguments, dwell: &Path) -> anyhow::Result<()> {
     let OutboxArguments { rounds, batches, snapshot_rows, .. } = *arguments;
     let duration = Duration::from_secs(arguments.seconds);
-    let baseline = arguments.baseline.as_deref().map(|binary| ("baseline", binary));
-    let binaries: Vec<_> = baseline.into_iter().chain([("this build", dwell)]).collect();
+    let baseline = arguments.baseline.as_deref().map(|binary| (BEFORE, binary));
+    let binaries = baseline.into_iter().chain([(REFERENCE, dwell)]).collect();
+    let mut results = Results::open(&arguments.output)?;
+    results.write(&results::environment())?;
+
+    let mut comparison = Comparison { binaries, rounds, results };
     for workload in &arguments.workloads {
-        let table = match workload {
+        match workload {
             Workload::Bulk => {
-                let cases = [("publishes", false), ("half are recalls", true)];
-                let measure = async |has_recalls| bulk::measure(dwell, batches, has_recalls).await;
-                compare("bulk", &cases, rounds, measure).await?
+                for (title, has_recalls) in [("bulk, publishes", false), ("bulk, half are recalls", true)] {
+                    comparison.run(title, async |binary| bulk::measure(binary, batches, has_recalls).await).await?;
+                }
             }
             Workload::Commits => {
-                compare("commits", &binaries, rounds, async |binary| commits::measure(binary, duration).await).await?
+                comparison.run("commits", async |binary| commits::measure(binary, duration).await).await?;
             }
             Workload::Snapshot => {
                 let measure = async |binary| snapshot::measure(binary, snapshot_rows, duration).await;
-                compare("snapshot", &binaries, rounds, measure).await?
+                comparison.run("snapshot", measure).await?;
             }
-        };
-        println!("{table}");
+        }
     }
     Ok(())
+}
+
+/// The builds to measure, and the file for their results.
+struct Comparison<'a> {
+    binaries: Vec<(&'static str, &'a Path)>,
+    rounds: u32,
+    results: Results,
+}
+
+impl<'a> Comparison<'a> {
+    /// Runs one workload on every build.
+    async fn run(
+        &mut self,
+        title: &str,
+        measure: impl AsyncFn(&'a Path) -> anyhow::Result<Measurements>,
+    ) -> anyhow::Result<()> {
+        let columns = measure_rounds(title, &self.binaries, self.rounds, measure).await?;
+        println!("{}", render(title, &columns));
+
+        for (system, rounds) in columns {
+            for (round, figures) in rounds.into_iter().enumerate() {
+                let mut outcome = Outcome::default();
+                figures.into_iter().for_each(|(name, value)| outcome.set(name, value));
+                let workload = format!("outbox: {title}");
+                self.results.write(&Line::Result { workload, system: system.to_owned(), round, outcome })?;
+            }
+        }
+        Ok(())
+    }
 }

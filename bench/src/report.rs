@@ -6,6 +6,7 @@ mod metrics;
 mod plots;
 mod points;
 mod statistics;
+pub mod targets;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,15 +14,14 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use self::latest::{Latest, Systems, Values, values};
+use self::latest::{Latest, Systems, values};
 use self::plots::Plots;
 pub use self::statistics::Summary;
-use crate::results;
+use self::statistics::ratio;
+use crate::results::{self, REFERENCE};
 
 /// The name of the report file in the output directory.
 const FILE_NAME: &str = "results.md";
-/// The reference system. If it has results, all other systems are compared with it.
-const REFERENCE: &str = "dwell";
 /// The environment properties that differ between runs on the same machine.
 const RUN_PROPERTIES: [&str; 2] = ["began", "command"];
 
@@ -105,12 +105,6 @@ fn table(workload: &str, systems: &Systems<'_>) -> String {
 fn metrics<'a>(systems: &Systems<'a>) -> BTreeSet<&'a str> {
     let outcomes = systems.values().flat_map(|rounds| rounds.values());
     outcomes.flat_map(|outcome| outcome.metrics.keys().map(String::as_str)).collect()
-}
-
-/// Computes the ratio `of / to` for each round and summarizes the ratios. Comparing within a round cancels out noise
-/// that affected both systems.
-fn ratio(of: &Values, to: &Values) -> Option<Summary> {
-    Summary::of(of.iter().filter_map(|(round, value)| Some(value / to.get(round).filter(|other| **other != 0.0)?)))
 }
 
 fn shown(summary: Option<Summary>) -> String {

@@ -1,6 +1,7 @@
 //! The results file, in JSON Lines format.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::path::Path;
@@ -10,6 +11,13 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the results file in the output directory.
 pub const FILE_NAME: &str = "results.jsonl";
+
+/// The name of the build under test. If it has results, all other systems are compared with it.
+pub const REFERENCE: &str = "dwell";
+/// The name of the build under test when each recall is a call of its own.
+pub const UNARY: &str = "dwell-unary";
+/// The name of the other Dwell build.
+pub const BEFORE: &str = "before";
 
 /// The `(x, y)` points of a curve.
 pub type Curve = Vec<(f64, f64)>;
@@ -28,6 +36,13 @@ impl Outcome {
     /// Sets the value of a metric.
     pub fn set(&mut self, name: impl Into<String>, value: f64) {
         self.metrics.insert(name.into(), value);
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let numbers: Vec<_> = self.metrics.iter().map(|(name, value)| format!("{name} {value:.3}")).collect();
+        formatter.write_str(&numbers.join(", "))
     }
 }
 

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::arguments::{QuickArguments, RATE, RunArguments};
 use crate::assignment::Kind;
-use crate::results::{self, Line, Outcome, Results};
+use crate::results::{self, Line, Results};
 use crate::systems::NODES;
 use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Idle, Jobs, Throughput, Workload, delay_suite};
 
@@ -153,16 +153,11 @@ async fn measure(
 fn print_outcome(line: &Line, done: usize, total: usize) {
     match line {
         Line::Result { workload, system, round, outcome } => {
-            eprintln!("[{done}/{total}] round {}, {workload}, {system}: {}", round + 1, summary(outcome));
+            eprintln!("[{done}/{total}] round {}, {workload}, {system}: {outcome}", round + 1);
         }
         Line::Failure { workload, system, round, error } => {
             eprintln!("[{done}/{total}] round {}, {workload}, {system}: FAILED: {error}", round + 1);
         }
         Line::Environment(_) | Line::Settings { .. } => {}
     }
-}
-
-fn summary(outcome: &Outcome) -> String {
-    let numbers = outcome.metrics.iter().map(|(name, value)| format!("{name} {value:.3}"));
-    numbers.collect::<Vec<_>>().join(", ")
 }

@@ -24,6 +24,10 @@ pub struct Usage {
     pub written_bytes: u64,
     /// The number of bytes returned by `read` system calls (`rchar`), including those served from the page cache.
     pub read_bytes: u64,
+    /// The number of `read` system calls (`syscr`), including those served from the page cache.
+    pub read_calls: u64,
+    /// The number of bytes passed to `write` system calls (`wchar`), including some that went to sockets.
+    pub write_call_bytes: u64,
     /// The number of thread wake-ups (`voluntary_ctxt_switches` of the live threads).
     pub wake_ups: u64,
 }
@@ -54,6 +58,8 @@ impl Usage {
             peak_bytes: field(&status, "VmHWM") * 1024,
             written_bytes: written.saturating_sub(cancelled),
             read_bytes: field(&io, "rchar"),
+            read_calls: field(&io, "syscr"),
+            write_call_bytes: field(&io, "wchar"),
             wake_ups: wake_ups(process)?,
         })
     }
@@ -66,6 +72,8 @@ impl Usage {
         self.peak_bytes += other.peak_bytes;
         self.written_bytes += other.written_bytes;
         self.read_bytes += other.read_bytes;
+        self.read_calls += other.read_calls;
+        self.write_call_bytes += other.write_call_bytes;
         self.wake_ups += other.wake_ups;
     }
 }

@@ -10,20 +10,21 @@ pub mod failover;
 mod idle;
 mod jobs;
 mod measure;
-mod page_cache;
+pub mod page_cache;
 mod throughput;
 
 use clap::ValueEnum;
 
 pub use self::contestant::Contestant;
 pub use self::defaults::{BODIES, BODY, CREDIT, TIMEOUT_SECONDS, WINDOW};
-pub use self::units::parse_count;
+pub use self::measure::{MIB, latency};
+pub use self::units::{parse_count, short};
 use crate::assignment::Kind;
 use crate::results::Outcome;
 use crate::systems::NODES;
 
 pub use self::backlog::Backlog;
-pub use self::delays::{Lateness, Operations, Scheduling};
+pub use self::delays::{Calls, Lateness, Operations, Scheduling};
 pub use self::failover::{Failover, Fault};
 pub use self::idle::Idle;
 pub use self::jobs::Jobs;

@@ -16,6 +16,16 @@ pub async fn compare<Case: Copy>(
     rounds: u32,
     measure: impl AsyncFn(Case) -> anyhow::Result<Measurements>,
 ) -> anyhow::Result<String> {
+    Ok(render(title, &measure_rounds(title, cases, rounds, measure).await?))
+}
+
+/// Like [`compare`], but returns the label of each case with its results in each round.
+pub async fn measure_rounds<'a, Case: Copy>(
+    title: &str,
+    cases: &[(&'a str, Case)],
+    rounds: u32,
+    measure: impl AsyncFn(Case) -> anyhow::Result<Measurements>,
+) -> anyhow::Result<Vec<(&'a str, Vec<Measurements>)>> {
     let mut columns: Vec<_> = cases.iter().map(|(label, _)| (*label, Vec::new())).collect();
     for round in 0..rounds as usize {
         for position in (0..cases.len()).map(|turn| (turn + round) % cases.len()) {
@@ -25,12 +35,12 @@ pub async fn compare<Case: Copy>(
             columns[position].1.push(figures);
         }
     }
-    Ok(render(title, &columns))
+    Ok(columns)
 }
 
 /// Formats the results table. If there are exactly two benchmark cases, adds a column with the ratio of the second to
 /// the first. The ratio is computed separately for each round.
-fn render(title: &str, columns: &[(&str, Vec<Measurements>)]) -> String {
+pub fn render(title: &str, columns: &[(&str, Vec<Measurements>)]) -> String {
     let pair = if let [(_, first), (_, second)] = columns { Some((first, second)) } else { None };
     let labels = columns.iter().map(|(label, _)| *label).chain(pair.map(|_| "ratio"));
     let head: Vec<_> = [title].into_iter().chain(labels).collect();

@@ -1,7 +1,7 @@
 //! The display order of metrics: rates, latencies, then resource usage.
 
 /// Metric name prefixes, in display order. The longest matching prefix determines a metric's position.
-const PREFIXES: [&str; 42] = [
+const PREFIXES: [&str; 45] = [
     "messages_per_second",
     "fill_messages",
     "drain_messages",
@@ -9,6 +9,7 @@ const PREFIXES: [&str; 42] = [
     "browse_messages",
     "reschedules",
     "recalls",
+    "orders",
     "recall_by_filter",
     "all_received",
     "idle_after",
@@ -41,7 +42,9 @@ const PREFIXES: [&str; 42] = [
     "drain_memory_peak",
     "memory_per_connection",
     "drain_read",
+    "file_reads",
     "written",
+    "disk",
     "publishes_failed",
     "received_again",
 ];

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::latest::Values;
+
 /// The median and range of one or more values.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Summary {
@@ -36,6 +38,12 @@ impl fmt::Display for Summary {
         };
         write!(formatter, "{median:.digits$} ({smallest:.digits$} to {largest:.digits$})")
     }
+}
+
+/// Computes the ratio `of / to` for each round and summarizes the ratios. Comparing within a round cancels out noise
+/// that affected both systems.
+pub fn ratio(of: &Values, to: &Values) -> Option<Summary> {
+    Summary::of(of.iter().filter_map(|(round, value)| Some(value / to.get(round).filter(|other| **other != 0.0)?)))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod apply_time;
 mod scheduling;
 mod operations;
 
+pub use self::calls::Calls;
 pub use self::pending::{Pending, Spread};
 
 pub use self::lateness::{Lateness, Timing};

@@ -1,6 +1,6 @@
-//! Evicts files from the page cache, to simulate a backlog that is larger than the machine's memory.
+//! Controls which files are in the page cache. Eviction simulates a backlog that is larger than the machine's memory.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use rustix::fs::{Advice, fadvise};
 
 use super::measure::LoadEnded;
+use crate::files::Files;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -22,22 +23,27 @@ pub async fn evict_until(directory: &Path, mut ended: LoadEnded) -> anyhow::Resu
 
 /// Evicts the files under `directory`. Dirty pages stay cached, but their writeback starts.
 pub async fn evict(directory: &Path) -> anyhow::Result<()> {
-    let owned = directory.to_owned();
-    let evicted = tokio::task::spawn_blocking(move || evict_tree(&owned)).await?;
+    let evicted = for_each_file(directory, |file| Ok(fadvise(file, 0, None, Advice::DontNeed)?)).await;
     evicted.with_context(|| format!("cannot evict {} from the page cache", directory.display()))
 }
 
-fn evict_tree(path: &Path) -> io::Result<()> {
-    if path.is_file() {
-        fadvise(File::open(path)?, 0, None, Advice::DontNeed)?;
-    } else if path.is_dir() {
-        for entry in fs::read_dir(path)? {
-            match evict_tree(&entry?.path()) {
+/// Reads the files under `directory` into the page cache.
+pub async fn load(directory: &Path) -> anyhow::Result<()> {
+    let loaded = for_each_file(directory, |mut file| io::copy(&mut file, &mut io::sink()).map(drop)).await;
+    loaded.with_context(|| format!("cannot read {} into the page cache", directory.display()))
+}
+
+async fn for_each_file(directory: &Path, visit: fn(File) -> io::Result<()>) -> anyhow::Result<()> {
+    let directory = directory.to_owned();
+    let visit_all = move || {
+        for path in Files::list(&directory)?.paths() {
+            match File::open(path) {
                 // A compaction may have deleted the file since it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                evicted => evicted?,
+                opened => visit(opened?)?,
             }
         }
-    }
-    Ok(())
+        anyhow::Ok(())
+    };
+    tokio::task::spawn_blocking(visit_all).await?
 }

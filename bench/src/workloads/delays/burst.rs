@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use dwell_client::{Client, ClientOptions};
 use dwell_load::{DELAYED_EXCHANGE, Driver, DwellDriver, LoadSpec, Percentiles, Prepared, Produce, PublishMode, Until};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::assignment::{Assignment, Kind};
 use crate::drivers::nats::NatsDriver;
+use crate::quiet::wait_until_idle;
 use crate::results::Outcome;
 use crate::systems::Cluster;
 use crate::workloads::measure::{LoadEnded, Measurement, latency, measure_with};
@@ -18,10 +19,6 @@ const BYSTANDER_PER_SECOND: f64 = 500.0;
 const BYSTANDER_LEAD: Duration = Duration::from_millis(100);
 /// The time between the check of the holding queue and the burst.
 const HELD_CHECK_LEAD: Duration = Duration::from_secs(1);
-/// The mean CPU usage per server, in cores, below which a cluster is idle.
-const IDLE_CORES_MAX: f64 = 0.08;
-/// The number of consecutive idle seconds that end a burst. It must exceed the pause before a server's deferred work.
-const IDLE_SECONDS: u64 = 2;
 /// The longest wait for a cluster to become idle.
 const IDLE_TIMEOUT_SECONDS: u64 = 60;
 
@@ -46,7 +43,7 @@ pub(super) async fn measure(
     let (measured, (due, before, confirms)) = measure_with(cluster, burst, observe).await?;
     let mut outcome = Outcome::default();
     latency(&mut outcome, "other_queue_confirm", confirms);
-    if let Some(idle) = wait_until_idle(cluster).await? {
+    if let Some(idle) = wait_until_idle(IDLE_TIMEOUT_SECONDS, || cluster.usages()).await? {
         let cpu_seconds = cluster.usage()?.cpu_seconds - before.cpu_seconds;
         outcome.set("burst_server_cpu_us_per_message", cpu_seconds * 1e6 / measured.report.received.max(1) as f64);
         outcome.set("idle_after_s", (idle - due).as_secs_f64());
@@ -92,20 +89,4 @@ async fn check_held(cluster: &Cluster) -> anyhow::Result<()> {
     let counts = Client::connect(cluster.addresses())?.queue_counts(format!("{DELAYED_EXCHANGE}@delayed")).await?;
     anyhow::ensure!(counts.scheduled > 0, "the delayed exchange holds no messages");
     Ok(())
-}
-
-/// Waits for deferred work such as deletion and compaction. Returns when the servers became idle, or `None` on timeout.
-async fn wait_until_idle(cluster: &Cluster) -> anyhow::Result<Option<Instant>> {
-    let (mut previous, mut idle_since) = (cluster.usage()?.cpu_seconds, Instant::now());
-    for _ in 0..IDLE_TIMEOUT_SECONDS {
-        sleep(Duration::from_secs(1)).await;
-        let current = cluster.usage()?.cpu_seconds;
-        if current - previous >= IDLE_CORES_MAX * cluster.nodes() as f64 {
-            idle_since = Instant::now();
-        } else if idle_since.elapsed().as_secs() >= IDLE_SECONDS {
-            return Ok(Some(idle_since));
-        }
-        previous = current;
-    }
-    Ok(None)
 }
