@@ -27,12 +27,11 @@ use dwell_consensus::maintenance::reclaim::bound_log;
 use dwell_consensus::peer;
 use dwell_proto::v1::ClientProtocol;
 use dwell_storage::data_directory::DataDirectory;
-use dwell_transport::{Incoming, KeepAlive, Transport};
+use dwell_transport::{Incoming, ServerLimits, Transport, serve_grpc};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, TryStreamExt as _};
 use prometheus::Registry;
 use tokio::task::JoinSet;
-use tonic::transport::Server;
 use tonic_health::ServingStatus;
 
 use crate::admission::memory_budget::{self, MemoryBudget};
@@ -329,20 +328,20 @@ impl Node {
         let mut hosting = JoinSet::new();
         hosting.spawn(host.run());
         let window_bytes = MemoryBudget::new(&config).client_window_bytes;
-        let client_incoming = client_incoming.map_ok(KeepAlive::server);
-        let client_server = Server::builder()
-            .initial_stream_window_size(window_bytes)
-            .initial_connection_window_size(WINDOWS_PER_CONNECTION * window_bytes)
-            .max_frame_size(FRAME_BYTES_MAX)
-            .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-            .http2_max_pending_accept_reset_streams(Some(peer::CANCELLED_CALLS_MAX))
-            .add_routes(grpc.clone().routes(Port::Client))
-            .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());
-        let api_server = api.serve(router.clone(), &resources, &config, sign_on).map(Ok);
-        let amqp_server = amqp.serve(router, resources.catalog_sync.removal()).map(Ok);
+        let limits = ServerLimits {
+            stream_window_bytes: window_bytes,
+            connection_window_bytes: WINDOWS_PER_CONNECTION * window_bytes,
+            frame_bytes_max: FRAME_BYTES_MAX,
+            streams_max: Some(STREAMS_PER_CONNECTION_MAX),
+            cancelled_calls_max: peer::CANCELLED_CALLS_MAX,
+        };
+        let draining = stopping.drain_token().cancelled_owned();
+        let client_server = serve_grpc(client_incoming, grpc.clone().routes(Port::Client), limits, draining);
+        let api_server = api.serve(router.clone(), &resources, &config, sign_on);
+        let amqp_server = amqp.serve(router, resources.catalog_sync.removal());
         // Wait for the AMQP gateway too, so that the unacknowledged messages of AMQP clients are requeued before the
         // node exits.
-        let client_servers = futures::future::try_join3(client_server, api_server, amqp_server);
+        let client_servers = futures::future::join3(client_server, api_server, amqp_server);
         let peer_server = peer::serve(peer_incoming, groups, grpc.routes(Port::Peer), std::future::pending());
         let unhealthy = async {
             stopping.started().await;
@@ -356,8 +355,8 @@ impl Node {
             found = group.corruption().reported() => Err(ServerError::Corrupt(found)),
             () = unhealthy => Ok(()),
             fatal_error = group.identity.fatal_error() => Err(ServerError::Identity(fatal_error)),
-            served = client_servers => served.map(drop).map_err(ServerError::from),
-            served = peer_server => served.map_err(ServerError::from),
+            ((), (), ()) = client_servers => Ok(()),
+            () = peer_server => Ok(()),
             failure = group.logs().failed() => Err(ServerError::Stopped(failure.to_string())),
             failure = group.stopped() => Err(ServerError::Stopped(failure)),
             Some(failure) = hosting.join_next() => Err(ServerError::Stopped(failure.unwrap_or_else(|panic| panic.to_string()))),

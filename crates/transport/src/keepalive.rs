@@ -21,13 +21,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
-use tonic::transport::server::Connected;
 
 pub use self::link::Link;
 use self::link::LinkUser;
 use self::pings::Pings;
 use self::traffic::{TICK, Traffic};
-use crate::connection::{Connection, Incoming, Remote, Transport};
+use crate::connection::{Connection, Incoming, Transport};
 
 /// The maximum amount of input that is read before the HTTP/2 library asks for it.
 const READ_AHEAD_BYTES_MAX: usize = 64 * 1024;
@@ -256,13 +255,5 @@ impl AsyncWrite for KeepAlive {
             }
             Pin::new(&mut this.inner).poll_shutdown(context)
         })
-    }
-}
-
-impl Connected for KeepAlive {
-    type ConnectInfo = Remote;
-
-    fn connect_info(&self) -> Remote {
-        self.inner.connect_info()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The `log_throttle`, `write_gate` and `connection_limiter` modules are low-level building blocks. `connection`
 //! defines the [`Transport`] trait, which `tcp`, `tls` and `checksummed` implement. `keepalive` detects dead
-//! peers, and `channel` runs gRPC over any transport.
+//! peers, and `channel` and `server` run gRPC over any transport.
 
 mod log_throttle;
 mod write_gate;
@@ -18,6 +18,7 @@ mod tls;
 mod checksummed;
 mod keepalive;
 mod channel;
+mod server;
 
 pub use channel::{FRAME_BYTES_MAX, connect, connect_lazily};
 pub use checksummed::Checksummed;
@@ -28,6 +29,7 @@ pub use labels::ConnectionLabels;
 pub use log_throttle::LogThrottle;
 pub use node_certificate::{KnownHosts, NodeCertificate, PeerCertificate};
 pub use resolver::{discovered_address, set_discovered_addresses};
+pub use server::{ServerLimits, serve_grpc};
 pub use tcp::Tcp;
 pub use tls::{ClientAuth, HandshakeFailures, Tls, TlsError, TlsFiles, host_of, is_tls_mismatch};
 pub use trusted_proxies::{InvalidProxy, TrustedProxies};

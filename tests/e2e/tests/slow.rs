@@ -21,6 +21,7 @@ mod incomplete_reads;
 mod integrity;
 mod invalid_input;
 mod jobs;
+mod many_consumers;
 mod mass_release;
 mod membership;
 mod memory;

@@ -24,8 +24,11 @@ use crate::types::error::{Error, root_cause};
 
 /// The HTTP/2 flow control window per stream, large enough to saturate a fast network.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// The HTTP/2 flow control window per connection.
-const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+/// The HTTP/2 flow control window per connection. The stream windows bound the unread data.
+///
+/// h2 closes the connection if it holds more than one small frame per 512 bytes of this window. The value leaves room
+/// for a stream window full of the smallest responses.
+const CONNECTION_WINDOW_BYTES: u32 = 128 * STREAM_WINDOW_BYTES;
 /// The interval between keepalive pings. Pings are needed because a hung node or a network partition does not close the
 /// connection.
 const PING_INTERVAL: Duration = Duration::from_millis(300);

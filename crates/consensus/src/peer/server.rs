@@ -3,12 +3,10 @@
 use std::convert::Infallible;
 
 use dwell_proto::peer::raft_server::RaftServer;
-use dwell_transport::{FRAME_BYTES_MAX, Incoming, KeepAlive, Remote};
-use futures::TryStreamExt as _;
+use dwell_transport::{FRAME_BYTES_MAX, Incoming, Remote, ServerLimits, serve_grpc};
 use futures::future::Either;
 use tonic::body::Body;
 use tonic::service::Routes;
-use tonic::transport::Server;
 use tower::ServiceExt as _;
 
 use super::groups::PeerGroups;
@@ -38,21 +36,15 @@ const UNKNOWN_PEER_BYTES_MAX: usize = 1024;
 ///
 /// Append streams stay open until the leader closes them, so a node that is shutting down should not wait for this
 /// function to return.
-pub async fn serve(
-    incoming: Incoming,
-    groups: PeerGroups,
-    routes: Routes,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), tonic::transport::Error> {
-    let incoming = incoming.map_ok(KeepAlive::server);
-    Server::builder()
-        .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_frame_size(FRAME_BYTES_MAX)
-        .add_routes(authorized_routes(groups, routes))
-        .serve_with_incoming_shutdown(incoming, shutdown)
-        .await
+pub async fn serve(incoming: Incoming, groups: PeerGroups, routes: Routes, shutdown: impl Future<Output = ()>) {
+    let limits = ServerLimits {
+        stream_window_bytes: STREAM_WINDOW_BYTES,
+        connection_window_bytes: CONNECTION_WINDOW_BYTES,
+        frame_bytes_max: FRAME_BYTES_MAX,
+        streams_max: None,
+        cancelled_calls_max: CANCELLED_CALLS_MAX,
+    };
+    serve_grpc(incoming, authorized_routes(groups, routes), limits, shutdown).await;
 }
 
 /// Returns all routes of the peer port, behind a check of the caller's certificate.

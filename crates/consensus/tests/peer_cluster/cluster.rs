@@ -211,8 +211,7 @@ impl TestCluster {
                 tonic::service::Routes::default(),
                 std::future::pending(),
             )
-            .await
-            .unwrap();
+            .await;
         });
         self.nodes.insert(node, TestNode { raft, log, network, registry, _life: life });
     }

@@ -26,8 +26,8 @@ pub fn frames(body: Body) -> MessageStream<Frame<Bytes>> {
     MessageStream::new(BodyStream::new(body))
 }
 
-/// Like [`frames`], but fails unless the client ends the body cleanly. This check is needed because hyper 1.12 reports
-/// no error when a stream is reset or its connection times out.
+/// Like [`frames`], but fails unless the client ends the body cleanly. This check is needed because a body reports
+/// no error when its stream or connection is closed with `NO_ERROR`.
 pub fn strict_frames(mut body: Body) -> MessageStream<Frame<Bytes>> {
     let mut has_trailers = false;
     MessageStream::new(stream::poll_fn(move |context| {

@@ -1,7 +1,7 @@
 //! Enforces client deadlines.
 //!
-//! tonic 0.14.9 also enforces deadlines, but reports a timeout as CANCELLED or as a failure to connect to the leader.
-//! Clients expect DEADLINE_EXCEEDED, and many rely on that code for polling.
+//! tonic 0.14.9 also enforces the deadline of a forwarded call, but reports a timeout as a failure to connect to the
+//! leader. Clients expect DEADLINE_EXCEEDED, and many rely on that code for polling.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -87,9 +87,6 @@ pub enum ServerError {
     /// Traces cannot be exported.
     #[error("failed to start the trace exporter: {0}")]
     Traces(#[from] ExportError),
-    /// A gRPC server failed.
-    #[error("the gRPC server failed: {0}")]
-    Serve(#[from] tonic::transport::Error),
     /// A signal handler could not be installed, or a test server could not create its directory or sockets.
     #[error("server I/O error: {0}")]
     Io(#[from] std::io::Error),
