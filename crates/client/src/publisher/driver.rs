@@ -242,17 +242,8 @@ impl Driver {
         first: Option<Result<Event, Status>>,
         events: &mut BoxStream<'static, Result<Event, Status>>,
     ) -> Option<End> {
-        let mut next = first;
-        for _ in 0..BATCH_MAX {
-            if let Some(end) = self.take_event(connection, next) {
-                return Some(end);
-            }
-            match events.next().now_or_never() {
-                Some(event) => next = event,
-                None => break,
-            }
-        }
-        None
+        let ready = std::iter::from_fn(|| events.next().now_or_never());
+        std::iter::once(first).chain(ready).take(BATCH_MAX).find_map(|event| self.take_event(connection, event))
     }
 
     fn take_event(&mut self, connection: &Connection, event: Option<Result<Event, Status>>) -> Option<End> {

@@ -190,3 +190,19 @@ async fn an_ack_does_not_wait_for_the_client_to_read_other_deliveries() {
     };
     tokio::time::timeout(TIMEOUT, is_acknowledged).await.expect("the ack should be applied");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_request_in_a_long_burst_is_answered() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    let ack = |request_id| {
+        let request = Some(Request::Ack(v1::SettleAck { request_id, ..Default::default() }));
+        v1::ConsumeRequest { request, ..Default::default() }
+    };
+    let request_ids = 1..=3000;
+
+    let mut responses = open(&mut client, kept_open(request_ids.clone().map(ack).collect())).await;
+    for request_id in request_ids {
+        let (_, answer) = response(&mut responses).await;
+        assert!(matches!(&answer, Response::Settled(settled) if settled.request_id == request_id), "{answer:?}");
+    }
+}

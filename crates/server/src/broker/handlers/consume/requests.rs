@@ -19,7 +19,7 @@ impl ConsumerStream {
         requests: &mut MessageStream<v1::ConsumeRequest>,
     ) -> Result<(), StreamEnd> {
         let mut next = first;
-        for _ in 0..YIELD_AFTER {
+        for taken in 1..=YIELD_AFTER {
             match next {
                 Ok(Some(request)) => self.request(request).await?,
                 Ok(None) => {
@@ -33,7 +33,7 @@ impl ConsumerStream {
                 Err(status) if status.code() == tonic::Code::InvalidArgument => return Err(StreamEnd::Refused(status)),
                 Err(_) => return Err(StreamEnd::Gone),
             }
-            if !self.may_read() {
+            if taken == YIELD_AFTER || !self.may_read() {
                 break;
             }
             match requests.message().now_or_never() {
