@@ -6,8 +6,8 @@ use dwell_server::{Config, ConfigOverrides, EffectiveSetting};
 
 use crate::arguments::NodeArguments;
 use crate::output;
-use crate::process::extensions;
 use crate::process::logging::{self, LogFormat};
+use crate::process::{extensions, malloc};
 
 /// Options for `dwell server`.
 #[derive(Debug, Args)]
@@ -33,6 +33,7 @@ pub async fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         return output::line(dwell_server::example().trim_end());
     }
     logging::start(arguments.log_format, logging::SERVER_LEVELS);
+    malloc::share_one_arena();
     let (file, overrides) = arguments.node.into_overrides();
     let overrides = ConfigOverrides { join: arguments.join.then_some(true), ..overrides };
     let loaded = Config::load_with_sources(file.as_deref(), overrides);
@@ -42,7 +43,7 @@ pub async fn run(arguments: ServerArguments) -> anyhow::Result<()> {
         return show(&config, &effective);
     }
     dwell_server::check_bootstrap(&config).context("refusing to bootstrap a new cluster")?;
-    crate::process::malloc::fit_to_memory_limit(&config);
+    malloc::fit_to_memory_limit(&config);
     dwell_server::run(config, extensions).await.context("the node has stopped")
 }
 

@@ -1,4 +1,4 @@
-//! File descriptor limits and file permissions.
+//! File descriptor limits, file permissions and the system allocator.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -71,4 +71,12 @@ async fn data_files_are_private() {
         }
     }
     assert!(seen > 10, "{seen}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_limits_the_arenas_of_the_system_allocator() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, _) = node_after("unset MALLOC_ARENA_MAX", directory.path()).await;
+    let environment = std::fs::read(format!("/proc/{}/environ", cluster.nodes()[0].process_id().unwrap())).unwrap();
+    assert!(environment.split(|byte| *byte == 0).any(|variable| variable == b"MALLOC_ARENA_MAX=1"));
 }

@@ -38,6 +38,7 @@ pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Resul
 async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Result<()> {
     let RunArguments { config, pod_name, bootstrap_nodes, host: hosts, restore, ephemeral, log_format } = arguments;
     logging::start(log_format, logging::SERVER_LEVELS);
+    malloc::share_one_arena();
     let config = Config::load(config.as_deref(), ConfigOverrides::default()).context("the node cannot start")?;
     malloc::fit_to_memory_limit(&config);
     let options = global.streaming_options()?;
