@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use input::Input;
 
 pub use error::{VerifyError, VerifyErrorKind};
+pub(crate) use table::EntryCounts;
 
 /// The length and CRC-32 of the bytes that were verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +50,12 @@ pub(crate) fn verify_file(path: &Path) -> Result<FileSummary, VerifyError> {
     let mut verifier = FileVerifier::open(path)?;
     verifier.advance(u64::MAX)?;
     Ok(verifier.summary())
+}
+
+/// Reads the entry counts of a table file. This takes three small reads.
+pub(crate) fn read_entry_counts(path: &Path) -> Result<EntryCounts, VerifyError> {
+    let read = || table::entry_counts(&Input::open(path)?);
+    read().map_err(|kind| VerifyError { path: path.to_owned(), kind })
 }
 
 impl FileVerifier {

@@ -8,6 +8,7 @@ mod cancelled_calls;
 mod clocks;
 mod consumer_killed;
 mod corrupt_files;
+mod deleted_backlog;
 mod disks;
 mod divergence;
 mod erasure;

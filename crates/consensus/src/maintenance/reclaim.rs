@@ -1,7 +1,7 @@
 //! Reclaims disk space, and bounds the size of the Raft log.
 //!
 //! Ongoing writes normally trigger the cleanup of deleted rows, obsolete snapshot files and old log entries. Writes
-//! stop when the disk is nearly full, so this module runs the cleanup explicitly, in this order:
+//! stop when the disk is nearly full or a backlog has ended, so this module runs the cleanup explicitly, in this order:
 //!
 //! 1. Flush the state database. Background [compaction](dwell_storage::state::CompactionPlan) then makes some of its
 //!    files obsolete.
@@ -67,6 +67,25 @@ pub async fn reclaim(groups: &[Group]) -> Result<(), ReclaimError> {
         outcome = outcome.and(reclaim_state(group).await);
     }
     outcome.and(shrink_log(groups, 0, Unarchived::Keep).await)
+}
+
+/// Frees the disk space of a backlog that has mostly been deleted, even if the group receives no further writes. Unlike
+/// [`reclaim`], this does nothing unless it frees a large part of the group's state.
+///
+/// Call this periodically, because the snapshot can be replaced only after compaction has run.
+pub async fn reclaim_deleted_backlog(group: &Group) -> Result<(), ReclaimError> {
+    let reader = group.reader.clone();
+    let flushed = blocking::offload(move || match reader.has_deletions_to_flush()? {
+        true => reader.flush_deletions(),
+        false => Ok(()),
+    });
+    flushed.await.map_err(|error| SnapshotError::Stopped(error.to_string()))??;
+
+    // A transfer keeps the old snapshot's files in any case.
+    if !group.snapshots().retains_log() && group.snapshots().is_mostly_stale().await? {
+        group.snapshots().create(SNAPSHOT_TIMEOUT).await?;
+    }
+    Ok(())
 }
 
 /// Helps a follower that has no disk space for the entries that it lacks. `group` must be the leader.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dwell_storage::snapshot::Snapshot;
 use openraft::RaftSnapshotBuilder;
 use openraft::async_runtime::watch::WatchReceiver;
 
@@ -119,14 +120,23 @@ impl Snapshots {
         made
     }
 
-    /// Returns whether the current snapshot contains so much obsolete data that it is worth rebuilding.
+    /// Returns whether the current snapshot contains so much obsolete data that it is worth rebuilding when disk space
+    /// is low.
     pub(crate) async fn is_stale(&self) -> Result<bool, SnapshotError> {
-        let current = with_state(&self.raft, |state_machine| state_machine.store().current_snapshot()).await;
-        let current = current.map_err(stopped)?;
-        Ok(current.is_some_and(|snapshot| {
+        Ok(self.current().await?.is_some_and(|snapshot| {
             let stale_bytes = snapshot.stale_bytes();
             stale_bytes > 0 && stale_bytes >= STALE_BYTES_MAX.min(snapshot.length() / BYTES_PER_STALE_BYTE)
         }))
+    }
+
+    /// Returns whether the current snapshot is worth rebuilding even if there is enough disk space.
+    pub(crate) async fn is_mostly_stale(&self) -> Result<bool, SnapshotError> {
+        let current = self.current().await?;
+        Ok(current.is_some_and(|snapshot| snapshot.stale_bytes() >= STALE_BYTES_MAX.max(snapshot.length() / 2)))
+    }
+
+    async fn current(&self) -> Result<Option<Snapshot>, SnapshotError> {
+        with_state(&self.raft, |state_machine| state_machine.store().current_snapshot()).await.map_err(stopped)
     }
 
     /// Returns whether log entries must be retained because a slow snapshot transfer is in progress.

@@ -178,6 +178,7 @@ impl Watermarks {
             disk.count(&data_directory, metrics),
             disk.plan_compactions(&state, &system, &groups),
             disk.reclaim_when_low(&groups),
+            disk_space::reclaim_deleted_backlogs(&groups),
             disk_space::help_followers(&system, &groups),
         );
     }

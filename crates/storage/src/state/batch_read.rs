@@ -9,6 +9,7 @@ use bytes::Bytes;
 use dwell_machine::{RowKey, Table, Value};
 
 use super::database::Database;
+use super::scan::successor;
 
 /// The smallest number of keys that justifies an iterator, which must seek in every level and level-0 file.
 const SCAN_KEYS_MIN: usize = 8;
@@ -45,7 +46,7 @@ pub(super) fn read(database: &Database, table: Table, mut requests: Vec<Request<
 /// remaining keys report it if it affects them.
 fn scan(database: &Database, table: Table, requests: &mut [Request<'_>]) {
     let (Some((first, _)), Some((last, _))) = (requests.first(), requests.last()) else { return };
-    let mut rows = database.dense_rows(table, first, last, requests.len() < UNCACHED_KEYS_MIN);
+    let mut rows = database.dense_rows(table, first, &successor(last), requests.len() < UNCACHED_KEYS_MIN);
     for (wanted, value) in requests {
         for skipped in 0.. {
             let Some((key, stored)) = rows.current() else { return };

@@ -15,8 +15,10 @@ use bytes::Bytes;
 use dwell_machine::{RowKey, Table};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
+use super::column_family::Family;
 use super::database::Database;
 use super::overlay::{Overlay, Pending, layered};
+use super::sparse_ranges::SparseRanges;
 use super::writer::WriteBuffer;
 
 /// The contents of a state store as of its last commit. Shared by the committing thread, readers and database writers.
@@ -37,6 +39,8 @@ pub(crate) struct Layers {
     unwritten: Overlay,
     /// The applied log position of the last commit in `unwritten`, if any.
     applied: Option<Bytes>,
+    /// Scans fill this cache, and they share the lock on the layers.
+    sparse_ranges: Mutex<SparseRanges>,
     /// The total number of bytes buffered by all Raft groups on the node, including this group's `counted_bytes`.
     node_bytes: Arc<AtomicUsize>,
     counted_bytes: usize,
@@ -68,6 +72,7 @@ impl Committed {
     pub(super) fn commit(&self, writes: &mut Overlay, applied: &[u8]) -> Result<bool, rocksdb::Error> {
         let unwritten_bytes = {
             let mut layers = self.layers.write();
+            layers.sparse_ranges.get_mut().commit(writes);
             layers.unwritten.absorb(writes);
             layers.count();
             layers.applied = Some(Bytes::copy_from_slice(applied));
@@ -173,7 +178,15 @@ impl Drop for Layers {
 
 impl Layers {
     fn new(database: Arc<Database>, node_bytes: Arc<AtomicUsize>) -> Layers {
-        Layers { database, frozen: None, unwritten: Overlay::new(), applied: None, node_bytes, counted_bytes: 0 }
+        Layers {
+            database,
+            frozen: None,
+            unwritten: Overlay::new(),
+            applied: None,
+            sparse_ranges: Mutex::default(),
+            node_bytes,
+            counted_bytes: 0,
+        }
     }
 
     /// Updates the node-wide count of buffered bytes to reflect this Raft group's current buffer size.
@@ -192,6 +205,10 @@ impl Layers {
         &self.database
     }
 
+    pub(super) fn sparse_ranges(&self) -> MutexGuard<'_, SparseRanges> {
+        self.sparse_ranges.lock()
+    }
+
     /// Returns the buffered write for a row, or `None` if the row is up to date in the database.
     pub(super) fn pending(&self, table: Table, key: &[u8]) -> Option<&Pending> {
         let frozen = || self.frozen.as_ref()?.writes.get(table, key);
@@ -207,6 +224,14 @@ impl Layers {
     ) -> impl Iterator<Item = (&'a RowKey, &'a Pending)> {
         let frozen = self.frozen.iter().flat_map(move |frozen| frozen.writes.range(table, from, to));
         layered(self.unwritten.range(table, from, to), frozen)
+    }
+
+    /// Returns the number of buffered deletions in a column family. Visits each of its buffered writes.
+    pub(super) fn deletions(&self, family: Family) -> usize {
+        let buffers = self.frozen.iter().map(|frozen| &*frozen.writes).chain([&self.unwritten]);
+        let tables = || Table::ALL.into_iter().filter(|table| Family::of(*table) == family);
+        let writes = buffers.flat_map(|buffer| tables().flat_map(move |table| buffer.of_table(table)));
+        writes.filter(|(_, write)| write.value.is_none()).count()
     }
 
     /// Returns the approximate memory used by buffered commits, in bytes.

@@ -1,4 +1,4 @@
-//! Keeps the compactions of a node's databases within the free disk space.
+//! Frees the space of deleted rows, and keeps the compactions of a node's databases within the free disk space.
 //!
 //! A compaction writes its whole output before it frees its input, and a snapshot can retain that input for longer.
 //! RocksDB does not check for space first. A column family may therefore compact only while its largest possible
@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::column_family::Family;
-use super::compaction_mode::{CompactionMode, FileSizes};
+use super::compaction_mode::CompactionMode;
 use super::database::Database;
 use super::error::StateError;
 use super::options::{StateOptions, StateResources};
@@ -23,7 +23,6 @@ pub struct CompactionPlan {
 struct Demand {
     database: Arc<Database>,
     family: Family,
-    sizes: FileSizes,
     table_bytes: u64,
     blob_bytes: u64,
 }
@@ -37,7 +36,7 @@ impl CompactionPlan {
             for family in Family::ALL {
                 let sizes = database.file_sizes(family)?;
                 let (table_bytes, blob_bytes) = (sizes.table_output_bytes(&options), sizes.blob_output_bytes(&options));
-                demands.push(Demand { database: database.clone(), family, sizes, table_bytes, blob_bytes });
+                demands.push(Demand { database: database.clone(), family, table_bytes, blob_bytes });
             }
         }
         demands.sort_by_key(|demand| demand.table_bytes + demand.blob_bytes);
@@ -51,7 +50,7 @@ impl CompactionPlan {
     }
 
     /// Lets the column families compact that fit in `room_bytes`, and pauses the others. With `is_reclaiming`,
-    /// compaction also frees the space of deleted rows that it would otherwise leave until more data arrives.
+    /// compaction also frees the space of deleted rows that are too few to pay for it otherwise.
     ///
     /// Returns whether any column family is in a mode that it should leave as soon as its files change. Blocks.
     ///
@@ -61,7 +60,7 @@ impl CompactionPlan {
         let (mut granted, mut is_busy, mut outcome) = (Vec::new(), false, Ok(()));
         for demand in &self.demands {
             let concurrent: u64 = granted.iter().rev().take(self.options.compactions_max() - 1).sum();
-            let wanted = demand.sizes.wanted_mode(is_reclaiming, &self.options);
+            let wanted = demand.database.wanted_mode(demand.family, is_reclaiming, &self.options);
             let (mode, bytes) = demand.fit(wanted, room_bytes.saturating_sub(concurrent));
             granted.insert(granted.partition_point(|other| *other <= bytes), bytes);
             is_busy |= mode != CompactionMode::default();

@@ -10,8 +10,9 @@ use dwell_machine::Table;
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::properties::{
-    AGGREGATED_TABLE_PROPERTIES, BASE_LEVEL, CUR_SIZE_ACTIVE_MEM_TABLE, CURRENT_SUPER_VERSION_NUMBER,
-    NUM_RUNNING_COMPACTIONS, NUM_SNAPSHOTS, PropName, SSTABLES,
+    AGGREGATED_TABLE_PROPERTIES, BASE_LEVEL, COMPACTION_PENDING, CUR_SIZE_ACTIVE_MEM_TABLE,
+    CURRENT_SUPER_VERSION_NUMBER, NUM_DELETES_ACTIVE_MEM_TABLE, NUM_RUNNING_COMPACTIONS, NUM_SNAPSHOTS, PropName,
+    SSTABLES,
 };
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBRawIterator, FlushOptions,
@@ -20,10 +21,11 @@ use rocksdb::{
 
 use super::column_family::{APPLIED_TAG, Family, tagged, with_tagged};
 use super::compaction_debt::{CompactionDebt, DebtCache};
-use super::compaction_mode::{CompactionMode, CompactionState, FileSizes, LAST_LEVEL, live_bytes};
+use super::compaction_mode::{CompactionMode, CompactionState};
 use super::dead_files;
 use super::error::StateError;
-use super::options::StateResources;
+use super::file_sizes::{FileSizes, LAST_LEVEL, live_bytes};
+use super::options::{StateOptions, StateResources};
 use super::overlay::Overlay;
 use crate::corruption::CorruptionSignal;
 use crate::file::{DirectoryGuard, IoResultExt, durable, file_names};
@@ -34,7 +36,7 @@ use crate::verify::manifest_framing;
 const VIEW_READAHEAD_BYTES: usize = 1 << 20;
 
 /// The number of consecutive tombstones and deleted values at which [`Database::dense_rows`] ends.
-const DENSE_TOMBSTONES_MAX: u64 = 64;
+pub(super) const DENSE_TOMBSTONES_MAX: u64 = 64;
 
 /// The interval at which the mode that drains levels is set again. RocksDB checks the age of its files only when the
 /// files or the options change, and it ignores those from the last two seconds.
@@ -143,12 +145,12 @@ impl Database {
         self.seek(table, from, to, options)
     }
 
-    /// Returns a cursor over the rows with `first <= key <= last` that ends early at a long run of tombstones.
-    pub(super) fn dense_rows(&self, table: Table, first: &[u8], last: &[u8], fills_cache: bool) -> Rows<'_> {
+    /// Like [`Self::rows`], but the cursor fails with [`rocksdb::ErrorKind::Incomplete`] at a long run of tombstones.
+    pub(super) fn dense_rows(&self, table: Table, from: &[u8], to: &[u8], fills_cache: bool) -> Rows<'_> {
         let mut options = ReadOptions::default();
         options.fill_cache(fills_cache);
         options.set_max_skippable_internal_keys(DENSE_TOMBSTONES_MAX);
-        self.seek(table, first, &[last, &[0]].concat(), options)
+        self.seek(table, from, to, options)
     }
 
     fn seek(&self, table: Table, from: &[u8], to: &[u8], mut options: ReadOptions) -> Rows<'_> {
@@ -214,7 +216,7 @@ impl Database {
         self.debt.get(self.db.latest_sequence_number(), Instant::now(), read)
     }
 
-    /// Returns the sizes of a column family's files. May block on the database mutex.
+    /// Returns the sizes of a column family's files. Blocks on disk I/O if they have changed.
     pub(super) fn file_sizes(&self, family: Family) -> Result<FileSizes, rocksdb::Error> {
         let (handle, mut state) = (self.family(family), self.compaction[family as usize].lock());
         let version = self.db.property_int_value_cf(handle, CURRENT_SUPER_VERSION_NUMBER)?;
@@ -227,13 +229,50 @@ impl Database {
                 ..FileSizes::default()
             };
             let base_level = number(BASE_LEVEL.as_str())?;
-            for file in self.db.live_files()?.iter().filter(|file| file.column_family_name == family.name()) {
-                sizes.add(file, base_level);
+            let mut files = self.db.live_files()?;
+            files.retain(|file| file.column_family_name == family.name());
+            state.table_counts.update(self.directory(), &files);
+            for file in &files {
+                sizes.add(file, state.table_counts.get(file).unwrap_or_default(), base_level);
             }
-            let dropped_bytes = if sizes.tombstones > 0 || sizes.may_hide_tombstones { state.dropped_bytes } else { 0 };
-            *state = CompactionState { version, sizes, live_bytes: None, is_searched: false, dropped_bytes, ..*state };
+
+            state.version = version;
+            state.sizes = sizes;
+            state.live_bytes = None;
+            state.is_searched = false;
+            if sizes.tombstones == 0 {
+                state.dropped_bytes = 0;
+            }
         }
         Ok(state.sizes)
+    }
+
+    /// Returns the mode that suits the files that [`Self::file_sizes`] last measured, if there is disk space for it.
+    pub(super) fn wanted_mode(&self, family: Family, is_reclaiming: bool, options: &StateOptions) -> CompactionMode {
+        self.compaction[family as usize].lock().wanted_mode(is_reclaiming, options)
+    }
+
+    /// Returns whether a drain would start if the deletions in a column family's memtable were flushed, together with
+    /// `buffered` more. May block on the database mutex.
+    pub(super) fn would_drain_after_flush(&self, family: Family, buffered: u64) -> Result<bool, rocksdb::Error> {
+        let in_memtable = self.db.property_int_value_cf(self.family(family), NUM_DELETES_ACTIVE_MEM_TABLE)?;
+        let deletions = buffered + in_memtable.unwrap_or(0);
+
+        let mut sizes = self.file_sizes(family)?;
+        sizes.entries += deletions;
+        sizes.tombstones += deletions;
+        Ok(deletions > 0 && self.compaction[family as usize].lock().drain.would_start(&sizes, Instant::now()))
+    }
+
+    /// Returns whether a compaction is running or waiting to run. May block on the database mutex.
+    pub(super) fn is_compacting(&self) -> Result<bool, rocksdb::Error> {
+        let mut compactions = 0;
+        for family in Family::ALL {
+            for name in [COMPACTION_PENDING, NUM_RUNNING_COMPACTIONS] {
+                compactions += self.db.property_int_value_cf(self.family(family), name)?.unwrap_or(0);
+            }
+        }
+        Ok(compactions > 0)
     }
 
     /// Estimates how much of the table files that [`Self::file_sizes`] last measured a full compaction would keep. This

@@ -9,7 +9,7 @@ use rocksdb::properties::SSTABLES;
 use rocksdb::{ColumnFamily, DB, LiveFile, ReadOptions};
 
 use super::column_family::Family;
-use super::compaction_mode::LAST_LEVEL;
+use super::file_sizes::LAST_LEVEL;
 
 /// A table file below level 0. RocksDB does not drop files from level 0.
 pub(super) struct TableFile {

@@ -280,13 +280,6 @@ impl StateResources {
         options.set_level_zero_stop_writes_trigger(LEVEL0_STOP_FILES);
         // LZ4 is fast enough for a two-core node, and shrinks keys with common prefixes to a third of their size.
         options.set_compression_type(DBCompressionType::Lz4);
-        // Consumed messages leave tombstones that every later read must skip. If a file has 8,192 consecutive entries
-        // of which at least half are tombstones, compact the file without waiting for its level to fill up.
-        // The default column family is exempt. Its rows are rarely scanned, and are deleted in random order, so every
-        // flush would cause a rewrite of all its files.
-        if family != Family::Default {
-            options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
-        }
         // Lookups of messages and index entries are mostly for keys that exist. The last level, which holds 90% of the
         // data, therefore needs no Bloom filter.
         options.set_optimize_filters_for_hits(family != Family::Default);

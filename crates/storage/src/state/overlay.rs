@@ -130,11 +130,14 @@ impl Overlay {
         above.bytes = 0;
     }
 
+    /// Iterates over the pending writes of one table.
+    pub fn of_table(&self, table: Table) -> impl Iterator<Item = (&RowKey, &Pending)> {
+        self.tables[table as usize].iter()
+    }
+
     /// Iterates over all pending writes, each with its table.
     pub fn iter(&self) -> impl Iterator<Item = (Table, &RowKey, &Pending)> {
-        Table::ALL
-            .into_iter()
-            .flat_map(|table| self.tables[table as usize].iter().map(move |(key, pending)| (table, key, pending)))
+        Table::ALL.into_iter().flat_map(|table| self.of_table(table).map(move |(key, pending)| (table, key, pending)))
     }
 
     pub fn clear(&mut self) {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dwell_machine::{MemoryStore, RowKey, Store as _, StoreError, StoreRead, Table, Value};
 
 use super::chunk::Chunker;
+use super::column_family::Family;
 use super::committed::Committed;
 use super::compaction_debt::CompactionDebt;
 use super::database::View;
@@ -77,6 +78,25 @@ impl StateReader {
         };
         space::check_flush(database.directory(), unwritten_bytes + database.memtable_bytes())?;
         self.reported(self.committed.write_out().and_then(|database| database.flush()))
+    }
+
+    /// Returns whether so many messages are deleted only in memory that compaction would free their disk space after
+    /// [`Self::flush_deletions`]. May block the calling thread.
+    pub fn has_deletions_to_flush(&self) -> Result<bool, StateError> {
+        if !self.compacts {
+            return Ok(false);
+        }
+        let (database, buffered) = {
+            let committed = self.committed.read();
+            (committed.database().clone(), committed.deletions(Family::Messages))
+        };
+        self.reported(database.would_drain_after_flush(Family::Messages, buffered as u64))
+    }
+
+    /// Returns whether a compaction is running or waiting to run. May block the calling thread.
+    pub fn is_compacting(&self) -> Result<bool, StateError> {
+        let database = self.committed.read().database().clone();
+        self.reported(database.is_compacting())
     }
 
     /// Returns the database's compaction debt, which is zero if compaction is disabled. May block the calling thread.
@@ -206,9 +226,7 @@ impl StoreRead for StateReader {
         if from >= to {
             return Ok(Vec::new());
         }
-        let committed = self.committed.read();
-        let unwritten = committed.range(table, from, to);
-        let rows = scan::merged(committed.database(), unwritten, table, from, to, limit);
+        let rows = scan::rows(&self.committed.read(), std::iter::empty(), table, from, to, limit);
         scan::reported(rows, &self.corruption)
     }
 }

@@ -13,7 +13,7 @@ use super::digest::Digester;
 use super::erasure::FileErasure;
 use super::error::StateError;
 use super::options::StateResources;
-use super::overlay::{Overlay, layered};
+use super::overlay::Overlay;
 use super::reader::StateReader;
 use super::scrub::{FileScrub, ScrubFailure};
 use super::snapshot_builder::SnapshotBuilder;
@@ -273,9 +273,7 @@ impl StoreRead for StateStore {
         if from >= to {
             return Ok(Vec::new());
         }
-        let committed = self.committed.read();
-        let (pending, unwritten) = (self.overlay.range(table, from, to), committed.range(table, from, to));
-        let rows = scan::merged(&self.database, layered(pending, unwritten), table, from, to, limit);
+        let rows = scan::rows(&self.committed.read(), self.overlay.range(table, from, to), table, from, to, limit);
         scan::reported(rows, self.resources.corruption())
     }
 }

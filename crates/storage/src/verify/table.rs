@@ -44,13 +44,38 @@ pub(super) struct Layout {
     unassigned_bytes: u64,
 }
 
+/// The numbers of entries in a table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct EntryCounts {
+    /// All entries, including tombstones.
+    pub entries: u64,
+    pub tombstones: u64,
+}
+
+/// Reads a table's entry counts from its properties block.
+pub(super) fn entry_counts(input: &Input) -> Result<EntryCounts, VerifyErrorKind> {
+    let (layout, metaindex) = Layout::from_footer(input)?;
+    let metaindex = layout.contents(input, metaindex)?;
+    let blocks = entries(&metaindex, true).ok_or(Unsupported)?;
+    let (_, handle) = blocks.into_iter().find(|(name, _)| *name == b"rocksdb.properties").ok_or(Unsupported)?;
+
+    let properties = layout.contents(input, handle)?;
+    let number = |name| number_property(&properties, name).ok_or(Unsupported);
+    Ok(EntryCounts { entries: number("rocksdb.num.entries")?, tombstones: number("rocksdb.deleted.keys")? })
+}
+
 impl Layout {
-    /// Locates all blocks. Each index block is verified before it is parsed.
-    pub fn read(input: &Input) -> Result<Layout, VerifyErrorKind> {
+    /// Returns a layout that has no blocks yet, and the position of the metaindex block.
+    fn from_footer(input: &Input) -> Result<(Layout, Handle), VerifyErrorKind> {
         let footer_offset = input.remaining().saturating_sub(FOOTER_BYTES);
         let (salt, length) = verify_footer(&input.read_at(footer_offset, FOOTER_BYTES)?, footer_offset)?;
         let metaindex = Handle { offset: footer_offset.checked_sub(length).ok_or(Unsupported)?, length };
-        let mut layout = Layout { salt, blocks: Vec::new(), unassigned_bytes: footer_offset };
+        Ok((Layout { salt, blocks: Vec::new(), unassigned_bytes: footer_offset }, metaindex))
+    }
+
+    /// Locates all blocks. Each index block is verified before it is parsed.
+    pub fn read(input: &Input) -> Result<Layout, VerifyErrorKind> {
+        let (mut layout, metaindex) = Layout::from_footer(input)?;
         layout.add(input, metaindex, 0)?;
         let contents = layout.contents(input, metaindex)?;
         for (name, handle) in entries(&contents, true).ok_or(Unsupported)? {
@@ -142,9 +167,7 @@ fn decompress(mut compressed: &[u8]) -> Option<Vec<u8>> {
 /// except the key is a varint. The block ends with the offset of each entry and the number of entries, all as `u32`
 /// values.
 fn entries(block: &[u8], has_value_lengths: bool) -> Option<Vec<(&[u8], Handle)>> {
-    let (body, count) = block.split_last_chunk()?;
-    let count = (u32::from_le_bytes(*count) & RESTART_COUNT_MASK) as usize;
-    let mut rest = &body[..body.len().checked_sub(4 * count)?];
+    let mut rest = without_restarts(block)?;
     let mut entries = Vec::new();
     while !rest.is_empty() {
         varint(&mut rest).filter(|shared| *shared == 0)?;
@@ -157,6 +180,33 @@ fn entries(block: &[u8], has_value_lengths: bool) -> Option<Vec<(&[u8], Handle)>
             .push((key, Handle { offset: varint(&mut rest)?, length: varint(&mut rest)?.checked_add(TRAILER_BYTES)? }));
     }
     Some(entries)
+}
+
+/// Returns a property whose value is a varint. An entry of the block is `shared key length | length of the rest of the
+/// key | value length | rest of the key | value`, where the shared part comes from the previous key.
+fn number_property(block: &[u8], name: &str) -> Option<u64> {
+    let mut rest = without_restarts(block)?;
+    let mut key = Vec::new();
+    loop {
+        let mut length = || usize::try_from(varint(&mut rest)?).ok();
+        let shared_bytes = length()?;
+        let key_bytes = length()?;
+        let value_bytes = length()?;
+
+        key.truncate(shared_bytes);
+        key.extend_from_slice(rest.split_off(..key_bytes)?);
+        let mut value = rest.split_off(..value_bytes)?;
+        if key == name.as_bytes() {
+            return varint(&mut value);
+        }
+    }
+}
+
+/// Removes the offsets of the restart points, and their number, from the end of a block.
+fn without_restarts(block: &[u8]) -> Option<&[u8]> {
+    let (body, count) = block.split_last_chunk()?;
+    let count = (u32::from_le_bytes(*count) & RESTART_COUNT_MASK) as usize;
+    Some(&body[..body.len().checked_sub(4 * count)?])
 }
 
 fn varint(bytes: &mut &[u8]) -> Option<u64> {

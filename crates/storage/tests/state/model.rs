@@ -1,6 +1,7 @@
 //! Compares the state store with a sorted map under random writes, commits, flushes, restarts and crashes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use dwell_machine::{RowKey, Store, StoreRead, Table, Value};
@@ -13,9 +14,27 @@ use crate::support::open;
 
 #[derive(Debug, Clone)]
 enum Step {
-    Put { table: Table, key: Vec<u8>, value: Vec<u8> },
-    Delete { table: Table, key: Vec<u8> },
-    Scan { table: Table, from: Vec<u8>, to: Vec<u8>, limit: usize },
+    Put {
+        table: Table,
+        key: Vec<u8>,
+        value: Vec<u8>,
+    },
+    Delete {
+        table: Table,
+        key: Vec<u8>,
+    },
+    /// Puts or deletes the rows with these numbers as keys.
+    Run {
+        table: Table,
+        numbers: Range<u16>,
+        is_put: bool,
+    },
+    Scan {
+        table: Table,
+        from: Vec<u8>,
+        to: Vec<u8>,
+        limit: usize,
+    },
     Commit,
     Flush,
     Restart,
@@ -53,6 +72,23 @@ fn steps() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// Generates steps that leave long runs of deleted rows, write into them, and scan across them.
+fn steps_with_runs() -> impl Strategy<Value = Step> {
+    let table = || prop::sample::select(vec![Table::Timers, Table::Leases]);
+    let key = || (0_u16..3000).prop_map(|number| number.to_be_bytes().to_vec());
+    let length = prop_oneof![1_u16..4, 60_u16..200, 1000_u16..1500];
+    let limit = prop_oneof![1_usize..4, Just(usize::MAX)];
+    prop_oneof![
+        10 => (table(), 0_u16..1500, length, any::<bool>())
+            .prop_map(|(table, first, length, is_put)| Step::Run { table, numbers: first..first + length, is_put }),
+        10 => (table(), key(), key(), limit).prop_map(|(table, one, other, limit)| {
+            Step::Scan { table, from: one.clone().min(other.clone()), to: one.max(other), limit }
+        }),
+        4 => Just(Step::Commit),
+        2 => Just(Step::Flush),
+    ]
+}
+
 type Model = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
 /// A store and the model of its expected contents.
@@ -84,6 +120,16 @@ impl Pair {
             Step::Delete { table, key } => {
                 self.store.delete(table, &key);
                 self.model.remove(&(table, key));
+            }
+            Step::Run { table, numbers, is_put } => {
+                let value = vec![self.commits.len() as u8];
+                for key in numbers.map(|number| number.to_be_bytes().to_vec()) {
+                    if is_put {
+                        self = self.run(Step::Put { table, key, value: value.clone() });
+                    } else if self.model.contains_key(&(table, key.clone())) {
+                        self = self.run(Step::Delete { table, key });
+                    }
+                }
             }
             Step::Scan { table, from, to, limit } => self.check_scan(table, &from, &to, limit),
             Step::Commit => {
@@ -182,5 +228,16 @@ proptest! {
         let committed = rows(&pair.store.reader());
         prop_assert_eq!(committed, rows(&pair.store));
         pair.restart();
+    }
+
+    #[test]
+    fn scans_across_runs_of_deleted_rows_miss_no_row(steps in prop::collection::vec(steps_with_runs(), 40..80)) {
+        let mut pair = Pair::new();
+        for table in [Table::Timers, Table::Leases] {
+            pair = pair.run(Step::Run { table, numbers: 0..2000, is_put: true });
+        }
+        for step in [Step::Commit, Step::Flush].into_iter().chain(steps) {
+            pair = pair.run(step);
+        }
     }
 }

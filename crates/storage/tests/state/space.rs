@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dwell_machine::{Store, StoreRead, Table};
 use dwell_storage::data_directory::DataDirectory;
-use dwell_storage::state::{CompactionPlan, StateStore};
+use dwell_storage::state::{CompactionPlan, ErasureStep, StateOptions, StateResources, StateStore};
 
-use crate::support::{incompressible, open, reclaim_until, resources};
+use crate::support::{export, incompressible, open, reclaim_until, resources};
 
 fn insert(store: &mut StateStore, messages: Range<u64>, body_bytes: usize) {
     for message in messages {
@@ -27,6 +27,65 @@ fn plan(store: &StateStore) -> CompactionPlan {
     CompactionPlan::measure(resources(), &[store.reader()]).unwrap()
 }
 
+/// Plans compactions as a node with enough disk space does, until none is left to run.
+fn settle(store: &StateStore) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while plan(store).apply(u64::MAX, false).unwrap() || store.reader().is_compacting().unwrap() {
+        assert!(Instant::now() < deadline, "compaction did not end");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn a_deleted_backlog_is_freed_without_further_writes() {
+    // The second size is stored in blob files.
+    for (messages, body_bytes) in [(8000, 1 << 10), (500, 16 << 10)] {
+        let root = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::new(root.path());
+        let mut store = open(&directory.groups().join("1"));
+        insert(&mut store, 0..1, 1);
+        insert(&mut store, 1..messages, body_bytes);
+        let full = directory.space().state_bytes;
+        assert!(!store.reader().has_deletions_to_flush().unwrap());
+
+        delete(&mut store, 1..messages);
+        assert!(store.reader().has_deletions_to_flush().unwrap(), "the deletions are in the commit buffer");
+        // Starting an export writes the buffer.
+        export(&store).unwrap();
+        assert!(store.reader().has_deletions_to_flush().unwrap(), "the deletions are in the memtable");
+
+        store.reader().flush_deletions().unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while directory.space().state_bytes > full / 10 {
+            assert!(Instant::now() < deadline, "the space of {body_bytes}-byte messages was not freed");
+            plan(&store).apply(u64::MAX, false).unwrap();
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        assert!(store.get(Table::Messages, &0_u64.to_be_bytes()).unwrap().is_some());
+    }
+}
+
+#[test]
+fn few_deletions_do_not_rewrite_a_backlog_even_after_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    // This size makes more files than RocksDB loads the statistics of.
+    let options = StateOptions { base_level_bytes: 1 << 20, ..StateOptions::default() };
+    let reopen = || StateStore::open(directory.path(), &StateResources::new(options.clone()).unwrap()).unwrap();
+    let mut store = reopen();
+    insert(&mut store, 0..10_000, 1 << 10);
+    // An erasure moves all rows to the last level.
+    let mut erasure = store.erasure();
+    while erasure.advance().unwrap() != ErasureStep::Finished {}
+    drop((erasure, store));
+
+    let mut store = reopen();
+    delete(&mut store, (0..10_000).step_by(50));
+    assert!(!store.reader().has_deletions_to_flush().unwrap());
+    let snapshot = store.snapshot_builder().build().unwrap();
+    settle(&store);
+    assert_eq!(snapshot.stale_bytes(), 0);
+}
+
 #[test]
 fn scattered_deletions_are_reclaimed_after_compaction_and_the_next_snapshot() {
     // The second size is stored in blob files.
@@ -40,7 +99,7 @@ fn scattered_deletions_are_reclaimed_after_compaction_and_the_next_snapshot() {
         let full = directory.space().state_bytes;
         assert!(full >= messages * body_bytes as u64 && store.current_snapshot().unwrap().stale_bytes() == 0);
 
-        // New rows keep the share of tombstones in the flushed file below the one at which RocksDB compacts it.
+        // New rows keep the share of tombstones below the one at which they are compacted anyway.
         delete(&mut store, (0..messages).step_by(3));
         insert(&mut store, messages..2 * messages, 1);
         let is_reclaimed = || directory.space().state_bytes < full * 4 / 5;

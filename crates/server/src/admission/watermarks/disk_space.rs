@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dwell_consensus::group::Group;
-use dwell_consensus::maintenance::reclaim::{reclaim, shrink_for_follower};
+use dwell_consensus::maintenance::reclaim::{reclaim, reclaim_deleted_backlog, shrink_for_follower};
 use dwell_consensus::runtime::blocking;
 use dwell_storage::data_directory::{DataDirectory, Space};
 use dwell_storage::state::{CompactionPlan, StateError, StateResources};
@@ -32,6 +32,8 @@ const AMPLE_BYTES: u64 = 4 << 30;
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(2);
 /// How long reclaiming continues after there is enough space again, so that it completes a large deletion.
 const RECLAIM_LINGER: Duration = Duration::from_secs(60);
+/// The pause between searches for deleted backlogs.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause between attempts to help followers whose disks are critically low.
 const FOLLOWER_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between warnings about failures to reclaim space.
@@ -139,6 +141,18 @@ impl Disk {
                 tracing::warn!(%error, "low disk space: failed to reclaim unused space");
             }
             tokio::time::sleep(RECLAIM_INTERVAL).await;
+        }
+    }
+}
+
+/// Frees the space of backlogs that were consumed or purged. Never completes.
+pub(super) async fn reclaim_deleted_backlogs(groups: impl Fn() -> Vec<Group>) {
+    loop {
+        tokio::time::sleep(BACKLOG_INTERVAL).await;
+        for group in groups() {
+            if let Err(error) = reclaim_deleted_backlog(&group).await {
+                tracing::debug!(group_id = group.group_id, %error, "failed to free the space of a deleted backlog");
+            }
         }
     }
 }
