@@ -171,6 +171,8 @@ async fn cached(arguments: &OrderArguments, dwell: &Path, api: Api) -> anyhow::R
     node.fill().await?;
 
     let mut measurements = Measurements::new(&node, api);
+    // A block holds dozens of orders, so recalling a tenth of them reads nearly every block into the cache.
+    measurements.recall(0..CACHED_PENDING / 10).await?;
     measurements.full_speed(Duration::from_secs(arguments.seconds)).await?;
     Ok(measurements.outcome)
 }

@@ -143,7 +143,7 @@ impl Measurements<'_> {
     }
 
     /// Recalls one order for each item of `turns`, at full speed.
-    async fn recall(&self, turns: impl Iterator<Item = u64>) -> anyhow::Result<Calls> {
+    pub async fn recall(&self, turns: impl Iterator<Item = u64>) -> anyhow::Result<Calls> {
         let recaller = self.recaller().await?;
         Calls::make(turns, CONCURRENCY, async |_| recaller.recall(&self.node.backlog.next_to_recall().id).await).await
     }
