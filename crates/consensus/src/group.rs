@@ -1,6 +1,7 @@
 //! Starts and stops a Raft replica, and wires its components together. The components do not depend on [`Group`].
 //!
-//! Namespace replicas share their connections, log, clock, cluster ID and peer information with the system group.
+//! Namespace replicas share their connections, log, clock, cluster ID, peer information and prefetch threads with the
+//! system group.
 
 mod observer;
 mod options;
@@ -36,7 +37,8 @@ use crate::peer::announcer::Announcer;
 use crate::peer::member_health::MemberHealth;
 use crate::peer::reports::Reports;
 use crate::peer::{PeerNetwork, report_poller};
-use crate::proposer::Proposer;
+use crate::prefetch::{PrefetchPool, Prefetcher};
+use crate::proposer::{Pipeline, Proposer};
 pub use crate::raft::error::ReadError;
 use crate::raft::handle::Raft;
 use crate::raft::leader_lease::LeaderLease;
@@ -56,7 +58,7 @@ use crate::replica::lifecycle::ReplicaStores;
 use crate::replica::recovery::Recovery;
 use crate::replica::snapshots::Snapshots;
 use crate::runtime::tasks::TaskScope;
-use crate::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
+use crate::types::{DEFAULT_GROUP, FairnessKey, GroupId, NodeAddress, NodeId};
 
 /// The interval at which [`Group::stopped`] polls Raft.
 const WATCH_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
@@ -92,6 +94,7 @@ struct Components {
     log: LogStore,
     raft: Raft,
     reads: Reads,
+    prefetch_pool: PrefetchPool,
     progress: Progress,
     health: MemberHealth,
     membership: MembershipChanges,
@@ -122,7 +125,9 @@ impl Group {
         // with the server crate, instead of in every crate that awaits this future.
         Box::pin(async move {
             let reports = Reports::new(options.node_id, options.identity.fresh());
-            let group = Group::open(options, Announcements::default(), reports, Activity::default(), registry).await?;
+            let pool = PrefetchPool::default();
+            let group =
+                Group::open(options, Announcements::default(), reports, Activity::default(), pool, registry).await?;
             let Components { raft, network, tzdb, tasks, .. } = &*group.inner;
             let Group { clock, announcements, proposer, leadership, .. } = group.clone();
             let monitor = ClusterMonitor::new(
@@ -171,7 +176,8 @@ impl Group {
             let bootstraps = may_bootstrap && write_first_membership(log, &bootstrap_nodes).await?;
             let (announcements, activity) =
                 (self.announcements.for_namespace(), self.hibernation().timers().activity().clone());
-            let group = Group::open(options, announcements, self.reports.clone(), activity, registry).await?;
+            let pool = self.inner.prefetch_pool.clone();
+            let group = Group::open(options, announcements, self.reports.clone(), activity, pool, registry).await?;
             group.hibernation().timers().set(TimerMode::Waiting);
             if bootstraps {
                 let is_first = bootstrap_nodes.first().is_some_and(|(node_id, _)| *node_id == self.node_id);
@@ -189,6 +195,7 @@ impl Group {
         announcements: Announcements,
         reports: Reports,
         activity: Activity,
+        prefetch_pool: PrefetchPool,
         registry: &Registry,
     ) -> Result<Group, GroupError> {
         let is_system = options.group_id == DEFAULT_GROUP;
@@ -206,8 +213,10 @@ impl Group {
         let (reader, corruption) = (state.reader(), state.resources().corruption().clone());
         let (tasks, retention) = (TaskScope::default(), LogRetention::default());
         let disk_full = DiskFullRetry::new(tasks.clone());
+        let prefetcher = Prefetcher::new(prefetch_pool.clone(), &state);
         let mut state_machine = StateMachine::open(state, observer, registry)?
             .owned_by(options.identity.clone(), options.group_id)
+            .with_prefetching(prefetch_pool.clone(), log.clone())
             .with_snapshot_policy(retention.clone(), disk_full.clone());
         if clock.manual().is_some() {
             state_machine.keep_idle_producers();
@@ -250,7 +259,7 @@ impl Group {
         tasks.spawn(timer::fire_schedules(proposer.clone(), timer_gate, any_pending, leadership.clone()));
         tasks.spawn(membership::complete_changes(raft.clone(), leadership.clone()));
 
-        let reads = Reads::new(raft.clone());
+        let reads = Reads::new(raft.clone(), prefetcher);
         let purges = Purges::new(raft.clone(), &options.raft);
         let view = MemberView::new(raft.clone(), leadership.clone(), timers.clone());
         let health = MemberHealth::new(
@@ -306,6 +315,7 @@ impl Group {
             log,
             raft,
             reads,
+            prefetch_pool,
             health,
             transfer,
             corruption,
@@ -350,6 +360,11 @@ impl Group {
     /// Returns a handle for reading from the replicated state machine.
     pub fn reads(&self) -> &Reads {
         &self.inner.reads
+    }
+
+    /// Returns a new pipeline for the commands of the user that `key` identifies.
+    pub fn pipeline(&self, key: FairnessKey) -> Pipeline {
+        Pipeline::new(self.proposer.clone(), self.reads().clone(), self.inner.tasks.clone(), key)
     }
 
     /// Returns this replica's progress in applying the Raft log.

@@ -8,6 +8,7 @@
 //! | [`runtime`] | task ownership and blocking work |
 //! | [`clock`] | cluster time, derived from a majority of the nodes' clocks |
 //! | [`identity`] | the cluster ID, and admission of peers |
+//! | `prefetch` | loading the rows of lookups before the state machine needs them |
 //! | [`raft`] | openraft's storage adapters, and views of a running Raft: status, reads, leadership |
 //! | [`peer`] | the peer protocol: replication, snapshot transfer, failover, announcements, reports |
 //! | [`proposer`] | group commit and fair queuing of commands |
@@ -21,6 +22,7 @@ pub mod types;
 pub mod runtime;
 pub mod clock;
 pub mod identity;
+mod prefetch;
 pub mod raft;
 pub mod peer;
 pub mod proposer;

@@ -9,6 +9,7 @@
 mod batch;
 mod pending;
 mod fair_queue;
+mod pipeline;
 mod tick_limit;
 
 use std::collections::VecDeque;
@@ -30,8 +31,9 @@ use tokio::time::Instant;
 
 use self::batch::{BatchItem, Batcher, Queues};
 use self::fair_queue::Ticket;
-pub use self::pending::{Batching, FairnessKey, ProposeError};
+pub use self::pending::{Batching, ProposeError};
 use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
+pub use self::pipeline::Pipeline;
 use self::tick_limit::TickLimit;
 use crate::clock::ClusterClock;
 use crate::peer::announcements::{Announcements, UnsupportedCommand};
@@ -39,6 +41,7 @@ use crate::raft::accepted_loss::AcceptedLoss;
 use crate::raft::handle::{Raft, members};
 use crate::raft::leadership::since_quorum_ack;
 use crate::raft::timers::RaftTimers;
+pub use crate::types::FairnessKey;
 use crate::types::{Proposal, Replies, TypeConfig};
 
 /// The maximum number of commands waiting in a queue. See [`Queues::new`].
@@ -116,6 +119,8 @@ impl Proposer {
     ///
     /// For a given key, publishes are applied in submission order, as are consumer commands. However, a consumer
     /// command can overtake a publish that is still queued.
+    ///
+    /// If the command may look up messages, [prefetch](crate::raft::reads::Reads::prefetch) first or use a [`Pipeline`].
     pub async fn submit_for(&self, key: FairnessKey, command: Command, batching: Batching) -> PendingReply {
         self.submit_weighted(key, command, batching, 0).await
     }
@@ -138,14 +143,25 @@ impl Proposer {
         more_weight: usize,
     ) -> PendingReply {
         let (reply, receiver) = oneshot::channel();
+        self.enqueue(key, command, batching, more_weight, reply).await;
+        PendingReply(receiver)
+    }
+
+    async fn enqueue(
+        &self,
+        key: FairnessKey,
+        command: Command,
+        batching: Batching,
+        more_weight: usize,
+        reply: ReplySender,
+    ) {
         if let Err(error) = self.check_supported(&command) {
             let _ = reply.send(Err(error.into()));
-            return PendingReply(receiver);
+            return;
         }
         let mut pending = Pending::new(command, batching, reply);
         pending.weight += more_weight;
         self.queues.send(key, pending).await;
-        PendingReply(receiver)
     }
 
     /// Returns whether `command_format` is already in use in the group. If so, all members support the format and do

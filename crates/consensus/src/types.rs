@@ -1,6 +1,7 @@
 //! Dwell's type configuration for openraft.
 
 use std::fmt;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
 use bytes::Bytes;
 use dwell_machine::Reply;
@@ -13,6 +14,17 @@ pub type GroupId = u64;
 
 /// The system group, which includes every node. It stores cluster-wide state and the `default` namespace.
 pub const DEFAULT_GROUP: GroupId = 1;
+
+/// A key that identifies who submitted a command, used for fair queuing. The default key represents the node itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FairnessKey(u64);
+
+impl FairnessKey {
+    /// Derives a key from `name`. Equal names give equal keys.
+    pub fn named(name: impl Hash) -> FairnessKey {
+        FairnessKey(BuildHasherDefault::<DefaultHasher>::new().hash_one(name))
+    }
+}
 
 /// A member's network addresses, stored in the replicated membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

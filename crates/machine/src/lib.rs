@@ -64,6 +64,7 @@ pub use machine::history::{HistoryCoverage, HistoryLink, HistoryPage, HistorySub
 pub use machine::message_lookup::{Found, MessageView};
 pub use machine::owned_work::{OwnedWork, WorkAction};
 pub use machine::pause::PauseStatus;
+pub use machine::prefetch::{Lookup, LookupKind};
 pub use machine::push::PushQueue;
 pub use machine::restore::{bootstrap_namespace, read_recovery_point_ms, rebootstrap};
 pub use machine::schedule_search::ScheduleSearch;

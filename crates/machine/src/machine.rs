@@ -13,6 +13,7 @@ pub(crate) mod vitals;
 pub(crate) mod fullness;
 pub(crate) mod delay_queues;
 pub(crate) mod message_lookup;
+pub(crate) mod prefetch;
 pub(crate) mod browse;
 pub(crate) mod export;
 pub(crate) mod error_groups;

@@ -13,6 +13,7 @@ mod model;
 mod outboxes;
 mod pinned;
 mod policies;
+mod prefetch;
 mod promises;
 mod replicas;
 mod restore;

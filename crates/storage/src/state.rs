@@ -9,6 +9,7 @@
 //! replay starts.
 
 mod batch_read;
+mod cache_probe;
 mod chunk;
 mod column_family;
 mod committed;
@@ -35,6 +36,7 @@ mod sparse_ranges;
 mod store;
 mod writer;
 
+pub use cache_probe::{CacheLoader, CacheMiss, CacheProbe, count_file_reads};
 pub use chunk::{CHUNK_BYTES_MAX, ChunkError, import_chunk, verify_chunk};
 pub use compaction_debt::CompactionDebt;
 pub use compaction_plan::CompactionPlan;

@@ -36,6 +36,7 @@ mod outbox_status;
 mod peer_trust;
 mod placement;
 mod point_in_time;
+mod prefetch;
 mod push;
 mod recall_races;
 mod recovery_point;

@@ -8,7 +8,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::fair_queue::{FairQueue, Queued, Ticket};
-use super::pending::{Batching, FairnessKey, ITEM_WEIGHT, Pending};
+use super::pending::{Batching, ITEM_WEIGHT, Pending};
+use crate::types::FairnessKey;
 
 /// The maximum number of commands in one log entry.
 const BATCH_COMMANDS_MAX: usize = 1024;

@@ -21,7 +21,8 @@ use dwell_machine::{Command, Reply, Transact};
 use dwell_pools::Share;
 use tokio::time::Instant;
 
-use super::pending::{FairnessKey, ITEM_WEIGHT, Pending};
+use super::pending::{ITEM_WEIGHT, Pending};
+use crate::types::FairnessKey;
 
 /// The per-user limit on the estimated cost of in-flight commands. At the limit, further routing and scan commands from
 /// that user must wait.

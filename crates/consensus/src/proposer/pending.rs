@@ -1,7 +1,5 @@
 //! Commands waiting to be batched into a log entry, and estimates of their size.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
-
 use dwell_machine::limits::MUTATE_STEP_MAX;
 use dwell_machine::{Ack, Command, Extend, Mutate, PublishMessage, Receive, Reply};
 use tokio::sync::oneshot;
@@ -40,17 +38,6 @@ pub enum Batching {
     /// The command may wait up to 2 ms to be batched with others in one log entry. It is still applied before commands
     /// that are submitted later.
     Linger,
-}
-
-/// A key that identifies who submitted a command, used for fair queuing. The default key represents the node itself.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FairnessKey(u64);
-
-impl FairnessKey {
-    /// Derives a key from `name`. Equal names give equal keys.
-    pub fn named(name: impl Hash) -> FairnessKey {
-        FairnessKey(BuildHasherDefault::<DefaultHasher>::new().hash_one(name))
-    }
 }
 
 /// The channel that delivers a command's reply to its caller.

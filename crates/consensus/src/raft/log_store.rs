@@ -224,6 +224,16 @@ impl LogStore {
         self.shared.lock().cache.release();
     }
 
+    /// Returns the first entries that exist in `range`, or nothing unless they are in the entry cache.
+    pub(crate) fn cached(&self, range: Range<u64>) -> Vec<Entry> {
+        let shared = self.shared.lock();
+        let end = shared.last.map_or(0, |last| last.index + 1).min(range.end);
+        if range.start >= end {
+            return Vec::new();
+        }
+        shared.cache.get(range.start..end, REPLICATE_BYTES_MAX).unwrap_or_default()
+    }
+
     /// Reads the entries that exist in `range`, from the entry cache or from disk.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let range = {

@@ -1,11 +1,15 @@
 //! Linearizable and stale reads of a replica's state.
 
-use dwell_machine::Machine;
+use dwell_machine::{Command, Lookup, Machine};
 use dwell_storage::state::StateStore;
 use openraft::ReadPolicy;
+use tokio::sync::oneshot;
 
 use super::error::ReadError;
 use super::handle::{Raft, with_state};
+use super::state_machine::StateMachine;
+use crate::prefetch::{self, Prefetcher, Probed, Selection};
+use crate::types::FairnessKey;
 
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,11 +24,12 @@ pub enum Consistency {
 #[derive(Clone)]
 pub struct Reads {
     raft: Raft,
+    prefetcher: Prefetcher,
 }
 
 impl Reads {
-    pub(crate) fn new(raft: Raft) -> Self {
-        Self { raft }
+    pub(crate) fn new(raft: Raft, prefetcher: Prefetcher) -> Self {
+        Self { raft, prefetcher }
     }
 
     /// Runs `read` on the in-memory state machine.
@@ -46,6 +51,40 @@ impl Reads {
     ) -> Result<V, ReadError> {
         self.await_current(consistency).await?;
         with_state(&self.raft, |state_machine| state_machine.read_rows(read)).await.map_err(stopped)
+    }
+
+    /// Loads the rows that `commands` will look up into the cache, concurrently, so that applying them does not wait
+    /// for the disk. `key` identifies the user whose share of the disk is used.
+    pub async fn prefetch(&self, key: FairnessKey, commands: &[&Command]) {
+        self.prefetch_selection(key, self.prefetcher.select(commands), commands).await;
+    }
+
+    /// Like [`Self::prefetch`], for a query that [`Self::read_rows`] will run.
+    pub async fn prefetch_query(&self, key: FairnessKey, lookup: Lookup) {
+        self.prefetch_selection(key, self.prefetcher.select_one(lookup), &[]).await;
+    }
+
+    pub(crate) fn select(&self, command: &Command) -> Selection {
+        self.prefetcher.select(&[command])
+    }
+
+    pub(crate) async fn prefetch_selection(&self, key: FairnessKey, selection: Selection, commands: &[&Command]) {
+        if !selection.is_empty() {
+            // Box this future, so that it does not enlarge that of every request.
+            Box::pin(self.prefetcher.prefetch(key, selection, commands, |lookups| self.probe(lookups))).await;
+        }
+    }
+
+    async fn probe(&self, lookups: Vec<Lookup>) -> Vec<Probed> {
+        // With `with_state`, openraft would log an error for each request that is cancelled meanwhile.
+        let (sender, receiver) = oneshot::channel();
+        let request = self.raft.external_state_machine_request(move |state_machine: &mut StateMachine| {
+            let _ = sender.send(prefetch::probe(state_machine.machine(), state_machine.store(), lookups));
+            Box::pin(std::future::ready(()))
+        });
+        // If Raft has stopped, the request itself reports that.
+        let _ = request.await;
+        receiver.await.unwrap_or_default()
     }
 
     /// Returns the ready time of the oldest ready message in each queue, for up to `limit` queues. The result may be

@@ -23,17 +23,22 @@ mod snapshot_builder;
 mod chunk;
 mod digests;
 mod disk_full;
+mod disk_waits;
+mod lookahead;
 mod metrics;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use chunk::Chunk;
+use chunk::{Chunk, Decoded};
 use digests::{Begun, Digests};
-use dwell_machine::{Applied, Batch, Effect, Machine, Released, StoreError};
+use disk_waits::DiskWaits;
+use dwell_machine::{Effect, Machine, Released, StoreError};
 use dwell_storage::snapshot::Snapshot;
-use dwell_storage::state::{StateReader, StateStore};
+use dwell_storage::state::{StateReader, StateStore, count_file_reads};
 use futures::{Stream, StreamExt as _};
+use lookahead::Lookahead;
 use metrics::StateMachineMetrics;
 use openraft::storage::{
     ApplyResponder, EntryResponder, LogState, RaftLogStorage as _, RaftStateMachine, Snapshot as RaftSnapshot,
@@ -49,18 +54,19 @@ use super::log_hash::{self, HashedLogId};
 use super::log_retention::LogRetention;
 use super::log_store::LogStore;
 use crate::identity::ClusterIdentity;
+use crate::prefetch::PrefetchPool;
 use crate::runtime::blocking;
-use crate::types::{GroupId, LogId, Proposal, Replies, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{GroupId, LogId, Replies, SnapshotMeta, StoredMembership, TypeConfig};
 pub use digests::PendingDigest;
 
 pub(crate) use disk_full::DiskFullRetry;
 pub use snapshot_builder::SnapshotBuilder;
 
-/// Chunks of log entries up to this size are always applied directly on the async worker thread. For so little work,
-/// that is faster than calling `block_in_place`.
+/// Chunks of log entries up to this size are applied directly on the async worker thread even while the store is
+/// writing. For so little work, that is faster than calling `block_in_place`.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of a chunk of log entries that is applied directly on the async worker thread. Applying such a
-/// chunk takes a few milliseconds. Chunks that may block on disk I/O are never applied this way.
+/// chunk takes a few milliseconds. Chunks that are likely to wait for the disk are not applied this way.
 ///
 /// Applying entries directly avoids `block_in_place`, which moves the runtime's tasks to another thread. Each extra
 /// thread retains memory, and together these threads can account for a fifth to a third of a busy node's memory use.
@@ -92,6 +98,8 @@ pub struct StateMachine {
     digests: Digests,
     retention: LogRetention,
     disk_full: DiskFullRetry,
+    lookahead: Lookahead,
+    disk_waits: DiskWaits,
     owner: Option<(ClusterIdentity, GroupId)>,
 }
 
@@ -119,6 +127,8 @@ impl StateMachine {
         }
         observer.replaced(&machine);
         Ok(StateMachine {
+            lookahead: Lookahead::new(PrefetchPool::default(), &store, None),
+            disk_waits: DiskWaits::default(),
             store,
             machine,
             last_applied: last_log_id,
@@ -138,6 +148,11 @@ impl StateMachine {
     /// possible to detect a store that is in the wrong directory.
     pub fn owned_by(self, cluster: ClusterIdentity, group_id: GroupId) -> StateMachine {
         StateMachine { owner: Some((cluster, group_id)), ..self }
+    }
+
+    /// Makes prefetching use the node's pool, and look ahead in the replica's log.
+    pub(crate) fn with_prefetching(self, pool: PrefetchPool, log: LogStore) -> StateMachine {
+        StateMachine { lookahead: Lookahead::new(pool, &self.store, Some(log)), ..self }
     }
 
     /// See [`Machine::keep_idle_producers`].
@@ -267,16 +282,15 @@ impl StateMachine {
         let mut outcome = Outcome::default();
         let mut last_applied = self.last_applied;
         let mut membership = self.membership.clone();
-        for (entry, responder) in chunk.entries {
+        for Decoded { entry, responder, batch, .. } in chunk.entries {
             self.log_hash = log_hash::extend(self.log_hash, &entry);
-            let replies = match entry.payload {
-                EntryPayload::Blank => Replies::new(),
-                EntryPayload::Membership(members) => {
-                    membership = StoredMembership::new(Some(entry.log_id), members);
-                    Replies::new()
-                }
-                EntryPayload::Normal(proposal) => {
-                    let applied = self.apply_proposal(proposal)?;
+            if let EntryPayload::Membership(members) = entry.payload {
+                membership = StoredMembership::new(Some(entry.log_id), members);
+            }
+            let replies = match batch {
+                None => Replies::new(),
+                Some((stamp, commands)) => {
+                    let applied = self.machine.apply(&mut self.store, stamp, commands).map_err(io::Error::other)?;
                     outcome.effects.extend(applied.effects);
                     outcome.released.extend(applied.released);
                     applied.replies.into_iter().zip(applied.costs).collect()
@@ -297,12 +311,13 @@ impl StateMachine {
         Ok(outcome)
     }
 
-    fn apply_proposal(&mut self, proposal: Proposal) -> io::Result<Applied> {
-        // A committed entry cannot be rejected. If this node cannot decode the entry, the node halts until it is
-        // upgraded to a compatible version.
-        let (stamp, commands) = Batch::decode(proposal.batch().clone())
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-        self.machine.apply(&mut self.store, stamp, commands).map_err(io::Error::other)
+    /// Like [`Self::execute`], but also records the duration and the file reads.
+    fn execute_measured(&mut self, chunk: Chunk) -> io::Result<Outcome> {
+        let timer = self.metrics.apply_seconds.start_timer();
+        let (outcome, file_reads) = count_file_reads(|| self.execute(chunk));
+        self.disk_waits.record(file_reads, Duration::from_secs_f64(timer.stop_and_record()));
+        self.metrics.apply_file_reads.inc_by(file_reads);
+        outcome
     }
 
     fn install(&mut self, meta: &SnapshotMeta, snapshot: &Snapshot) -> io::Result<()> {
@@ -335,13 +350,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         while let Some(chunk) = Chunk::next(&mut entries, self.digests.next_index()).await? {
             self.metrics.apply_entries.observe(chunk.entries.len() as f64);
-            let timer = self.metrics.apply_seconds.start_timer();
+            self.lookahead.prefetch(&self.machine, &self.store, &chunk).await;
             let is_small = chunk.bytes <= SMALL_BYTES_MAX;
+            let may_block = self.disk_waits.are_likely() || (!is_small && self.store.is_writing());
             let outcome = match chunk.bytes {
-                ..=INLINE_BYTES_MAX if is_small || !self.store.is_writing() => self.execute(chunk)?,
-                _ => blocking::in_place(|| self.execute(chunk))?,
+                ..=INLINE_BYTES_MAX if !may_block => self.execute_measured(chunk)?,
+                _ => blocking::in_place(|| self.execute_measured(chunk))?,
             };
-            timer.observe_duration();
             self.metrics.unwritten_bytes.set(i64::try_from(self.store.unwritten_bytes()).unwrap_or(i64::MAX));
             if let Some(begun) = self.begin_digest() {
                 // Ignore the error. A failed digest is reported to the callers that requested it.

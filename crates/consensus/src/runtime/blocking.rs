@@ -20,6 +20,7 @@ pub async fn offload<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stati
     if has_threads() { tokio::task::spawn_blocking(work).await } else { Ok(work()) }
 }
 
-fn has_threads() -> bool {
+/// Returns whether the current runtime is multi-threaded.
+pub(crate) fn has_threads() -> bool {
     Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }

@@ -108,6 +108,16 @@ impl DueIndex {
         self.releases.has_before(store, queue, until)
     }
 
+    /// Reads the counts that change with a message that is due at `due_ms`, unless they are cached. Ignores the results.
+    pub fn look_up_counts(&self, store: &impl StoreRead, queue_id: u64, due_ms: u64) {
+        for (level, width_ms) in (0..).zip(WIDTHS_MS) {
+            let number = due_ms / width_ms / CountPageRecord::SLOTS;
+            if self.cache.get((queue_id, level, number)).is_none() {
+                drop(store.get(Table::DueCounts, &key::due_count(queue_id, level, number)));
+            }
+        }
+    }
+
     fn adjust(&mut self, queue: &mut Queue, due_ms: u64, ticket: &Ticket, by: i64) {
         queue.count_scheduled(due_ms, ticket, by);
         *self.changes.entry((queue.id, due_ms / WIDTHS_MS[0])).or_default() += by;

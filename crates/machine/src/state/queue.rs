@@ -538,6 +538,13 @@ impl Queue {
         self.settings.history.unwrap_or_default()
     }
 
+    /// Returns whether the event for a message's removal repeats its ID. A delay can outlast the publish event, which has
+    /// the ID, but only a quiet queue can afford to read it again.
+    #[inline]
+    pub fn repeats_id_in_history(&self, ticket: &Ticket) -> bool {
+        ticket.message_id != 0 && ticket.key_due_ms != 0 && self.history.is_limited_by_age(self.history_settings())
+    }
+
     /// Adds an event to a message's history, if the queue records one for this message.
     #[inline]
     pub fn record_event(&mut self, sequence: u64, ticket: &Ticket, event: impl FnOnce() -> HistoryEvent) {

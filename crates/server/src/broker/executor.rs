@@ -5,7 +5,7 @@ use std::time::Duration;
 use dwell_consensus::group::{Consistency, Group, ReadError};
 use dwell_consensus::proposer::{Batching, FairnessKey, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
-use dwell_machine::{Command, Inspector, Machine, ProducerView, Refusal, Reply};
+use dwell_machine::{Command, Inspector, Lookup, Machine, ProducerView, Refusal, Reply};
 use dwell_pools::Share;
 use dwell_proto::SEQUENCE_USED;
 use dwell_proto::v1::ErrorReason;
@@ -59,6 +59,12 @@ impl Executor {
     /// their own wait queue, in which a backlog does not delay the user's other calls.
     pub async fn message_permit(&self, consistency: Consistency) -> Result<ReadPermit<'_>, ReadError> {
         self.permit_for(FairnessKey::named(("messages", fairness_key())), consistency).await
+    }
+
+    /// Loads the rows of a query into the cache, so that it does not block the state machine on the disk. Call this
+    /// before waiting for the query's permit.
+    pub async fn prefetch(&self, lookup: Lookup) {
+        self.group.reads().prefetch_query(fairness_key(), lookup).await;
     }
 
     async fn permit_for(&self, key: FairnessKey, consistency: Consistency) -> Result<ReadPermit<'_>, ReadError> {
@@ -125,6 +131,7 @@ impl Executor {
             return Box::pin(self.commit_in_order(command, id, sequence)).await;
         }
         self.in_tenure(async {
+            self.group.reads().prefetch(fairness_key(), &[&command]).await;
             self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await.wait().await
         })
         .await
@@ -138,6 +145,8 @@ impl Executor {
             call.advance(self.producer(Consistency::Stale, id.clone()).await?.map_or(0, |it| it.last_sequence));
         }
         let proposal = async {
+            // Prefetch before waiting for the predecessor, so that the producer's calls read concurrently.
+            self.group.reads().prefetch(fairness_key(), &[&command]).await;
             let is_next = call.wait().await;
             let pending = self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await;
             if is_next {
@@ -161,6 +170,8 @@ impl Executor {
     /// Fails as described in [`Self::in_tenure`]. The commands without a reply may then still be applied.
     pub async fn commit_all(&self, commands: Vec<Command>, replies: &mut Vec<Reply>) -> Result<(), RequestError> {
         self.while_leader(async {
+            self.group.reads().prefetch(fairness_key(), &Vec::from_iter(&commands)).await;
+
             let mut submitted = Vec::with_capacity(commands.len());
             for command in commands {
                 submitted.push(self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await);

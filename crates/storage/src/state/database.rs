@@ -16,7 +16,7 @@ use rocksdb::properties::{
 };
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBRawIterator, FlushOptions,
-    Options, ReadOptions, WriteBatch, WriteOptions,
+    Options, ReadOptions, ReadTier, WriteBatch, WriteOptions,
 };
 
 use super::column_family::{APPLIED_TAG, Family, tagged, with_tagged};
@@ -122,6 +122,13 @@ impl Database {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
+    /// Like [`Self::get`], but fails instead of reading from a file.
+    pub(super) fn get_cached(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, rocksdb::Error> {
+        let family = self.family(Family::of(table));
+        let value = with_tagged(table as u8, key, |key| self.db.get_pinned_cf_opt(family, key, &cache_only()))?;
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
     /// Returns the value for each key. RocksDB visits each file and block once for all keys that it may contain.
     pub(super) fn get_many<'a>(
         &self,
@@ -136,6 +143,13 @@ impl Database {
     /// Returns a cursor over the rows with `from <= key < to`, positioned at the first one.
     pub(super) fn rows(&self, table: Table, from: &[u8], to: &[u8]) -> Rows<'_> {
         self.seek(table, from, to, ReadOptions::default())
+    }
+
+    /// Like [`Self::dense_rows`], but the cursor also fails instead of reading from a file.
+    pub(super) fn cached_rows(&self, table: Table, from: &[u8], to: &[u8]) -> Rows<'_> {
+        let mut options = cache_only();
+        options.set_max_skippable_internal_keys(DENSE_TOMBSTONES_MAX);
+        self.seek(table, from, to, options)
     }
 
     /// Like [`Self::rows`], but does not populate the block cache.
@@ -424,6 +438,12 @@ impl Database {
     fn family(&self, family: Family) -> &ColumnFamily {
         self.db.cf_handle(family.name()).expect("a database opens with all column families or not at all")
     }
+}
+
+fn cache_only() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(ReadTier::BlockCache);
+    options
 }
 
 fn descriptors(resources: &StateResources, is_compaction_paused: bool) -> Vec<ColumnFamilyDescriptor> {

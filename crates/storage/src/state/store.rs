@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dwell_machine::{Machine, RowKey, Store, StoreError, StoreRead, Table, Value};
 
+use super::cache_probe::{CacheLoader, CacheProbe};
 use super::committed::Committed;
 use super::database::Database;
 use super::digest::Digester;
@@ -128,6 +129,16 @@ impl StateStore {
             corruption: self.resources.corruption().clone(),
             compacts: self.resources.compacts(),
         }
+    }
+
+    /// Returns a view of the committed state that reads only from memory.
+    pub fn cache_probe(&self) -> CacheProbe<'_> {
+        CacheProbe::new(&self.committed)
+    }
+
+    /// Returns a handle that loads the blocks which a [`CacheProbe`] has missed.
+    pub fn cache_loader(&self) -> CacheLoader {
+        CacheLoader { committed: Arc::downgrade(&self.committed) }
     }
 
     /// Returns the resources shared by all stores on the node.

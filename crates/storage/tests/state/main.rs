@@ -3,6 +3,7 @@
 
 mod batch_read;
 mod burst;
+mod cache_probe;
 mod counting_store;
 mod digest;
 mod directory;

@@ -1,13 +1,14 @@
 //! Metrics for applied log entries and snapshots.
 
 use dwell_metrics::RegistryExt;
-use prometheus::{Histogram, IntGauge, Registry};
+use prometheus::{Histogram, IntCounter, IntGauge, Registry};
 
 /// Metrics for a state machine.
 #[derive(Clone)]
 pub(super) struct StateMachineMetrics {
     pub apply_seconds: Histogram,
     pub apply_entries: Histogram,
+    pub apply_file_reads: IntCounter,
     pub snapshot_seconds: Histogram,
     pub snapshot_bytes: IntGauge,
     pub unwritten_bytes: IntGauge,
@@ -26,6 +27,11 @@ impl StateMachineMetrics {
                 "dwell_apply_entries",
                 "Number of committed log entries applied together in one batch, across all replicas on this node.",
                 prometheus::exponential_buckets(1.0, 2.0, 11)?,
+            )?,
+            apply_file_reads: registry.counter(
+                "dwell_apply_file_reads_total",
+                "Blocks read from table files while applying log entries, across all replicas on this node. Later \
+                 entries wait for these reads. Blocks that were prefetched are not counted.",
             )?,
             snapshot_seconds: registry.histogram(
                 "dwell_snapshot_seconds",

@@ -119,10 +119,7 @@ pub fn end(
         }
         Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
         _ => {
-            // A delay can outlast the publish event, which has the ID. Only a quiet queue can afford to read it again.
-            let repeats_id = ticket.message_id != 0
-                && ticket.key_due_ms != 0
-                && queue.history.is_limited_by_age(queue.history_settings());
+            let repeats_id = queue.repeats_id_in_history(ticket);
             let record = if repeats_id { message_records::read(step.store, queue_id, sequence, ticket)? } else { None };
             let message_id = record.map(|record| record.content.message_id.clone()).unwrap_or_default();
             step.actor.record(queue, sequence, ticket, || HistoryEvent { message_id, ..removal.event().into() });

@@ -66,6 +66,16 @@ impl DedupeIndex {
         Ok(true)
     }
 
+    /// Reads the rows that [`Self::remove`] needs, and ignores the results.
+    pub fn look_up_rows(&self, store: &impl StoreRead, id: &str) {
+        if let Ok(Some(row)) = self.read(store, id)
+            && row.until_ms != DedupeRecord::UNIQUE
+            && let Ok(None) = store.get(Table::Windows, &self.timer(row).key())
+        {
+            drop(store.get(Table::Timers, &self.timer(row).key()));
+        }
+    }
+
     /// Removes a deduplication ID when its expiry timer fires. `index` is `None` if the queue no longer exists.
     pub fn expire(index: Option<&mut DedupeIndex>, store: &mut impl Store, timer: Timer, id: &str) -> StoreResult<()> {
         let row_key = key::dedupe(timer.queue, id);

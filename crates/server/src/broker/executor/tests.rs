@@ -1,9 +1,11 @@
-//! Tests of the order in which calls get read permits.
+//! Tests of the order in which calls get read permits, and in which commands are proposed.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
+use dwell_consensus::proposer::FairnessKey;
+use dwell_machine::{Command, ProducerSequence, Publish, PublishMessage, Reply};
 use dwell_proto::{metadata, v1};
 use futures::FutureExt as _;
 use futures::future::try_join_all;
@@ -80,6 +82,10 @@ async fn describing_a_queue_does_not_wait_for_a_backlog_of_message_reads() {
     let fixture = Fixture::start().await;
     let inventory = InventoryHandler::new(fixture.server.resources());
     let request = v1::GetMessageRequest { queue: "q".into(), sequence: 1, ..Default::default() };
+    // After this many cache hits, most reads skip prefetching and go straight to the wait queue.
+    for _ in 0..100 {
+        inventory.get_message(&fixture.call, request.clone()).await.unwrap_err();
+    }
     let mut backlog: Vec<_> =
         (0..20).map(|_| Box::pin(inventory.get_message(&fixture.call, request.clone()))).collect();
     // A read that is not polled again keeps its permit or its place in the wait queue.
@@ -110,4 +116,24 @@ async fn leadership_is_confirmed_without_a_permit() {
     fixture.executor.group().stop().await;
     let permit = timeout(TIMEOUT, fixture.executor.read_permit(Consistency::Linearizable)).await;
     assert!(permit.expect("the read should fail without waiting for a permit").is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_keeps_its_order_while_commands_are_prefetched() {
+    let fixture = Fixture::start().await;
+    let mut pipeline = fixture.executor.group().pipeline(FairnessKey::default());
+    let mut pending = Vec::new();
+    for sequence in 1..=40_u64 {
+        // Only the messages with a deduplication ID are prefetched.
+        let dedupe_id = if sequence.is_multiple_of(4) { sequence.to_string() } else { String::new() };
+        let messages = vec![PublishMessage { routing_key: "q".into(), dedupe_id, ..Default::default() }];
+        let producer = Some(ProducerSequence { producer_id: "orders".into(), sequence, ..Default::default() });
+        pending.push(pipeline.submit(Command::Publish(Publish { messages, producer })).await);
+    }
+
+    for reply in pending {
+        let reply = reply.wait().await.unwrap();
+        assert!(matches!(reply, Reply::Published { .. }), "{reply:?}");
+    }
+    fixture.executor.group().stop().await;
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::limits::MUTATE_HANDLES_MAX;
-use dwell_machine::{Command, ForgetHistory, Reply};
+use dwell_machine::{Command, ForgetHistory, Lookup, Reply};
 
 use crate::auth::{Caller, Requirement};
 use crate::broker::error::RequestError;
@@ -50,6 +50,11 @@ async fn origins(executor: &Executor, jobs: &ForgetHistory) -> Result<Stages, Re
         if sequence.is_none() && after.is_none() {
             return Ok(stages);
         }
+        let lookup = match sequence {
+            Some(sequence) => Lookup::message(&queue, sequence),
+            None => Lookup::messages_by_id(&queue, &id, after.unwrap_or(0)),
+        };
+        executor.prefetch(lookup).await;
         let permit = executor.read_permit(std::mem::replace(&mut consistency, Consistency::Stale)).await?;
         let read = permit.read(move |machine, store| -> Result<_, RequestError> {
             let (views, next) = match sequence {

@@ -12,7 +12,7 @@ mod timeline;
 use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
-use dwell_machine::{ExpireNow, Mutation, Recall, Refusal, Retry};
+use dwell_machine::{ExpireNow, Lookup, Mutation, Recall, Refusal, Retry};
 use dwell_proto::v1;
 
 use super::deliveries::stored_message_to_proto;
@@ -165,9 +165,16 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::GetMessageRequest,
     ) -> Result<v1::GetMessageResponse, RequestError> {
+        let wanted = validate::wanted(&request)?;
+        let lookup = match &wanted {
+            Wanted::Sequence(sequence) => Lookup::message(&request.queue, *sequence),
+            Wanted::MessageId { message_id, after } => Lookup::messages_by_id(&request.queue, message_id, *after),
+        };
+        self.executor.prefetch(lookup).await;
+
         let permit = self.executor.message_permit(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
-        match validate::wanted(&request)? {
+        match wanted {
             Wanted::Sequence(sequence) => self.message_by_sequence(permit, request.queue, sequence).await,
             Wanted::MessageId { message_id, after } => {
                 self.messages_by_id(permit, request.queue, message_id, after).await

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::limits::HISTORY_EVENTS_MAX;
-use dwell_machine::{HistoryEvent, HistoryEventKind, HistoryLink, Refusal};
+use dwell_machine::{HistoryEvent, HistoryEventKind, HistoryLink, Lookup, Refusal};
 use dwell_proto::failure_limits::STACK_TRACES_BYTES_MAX;
 use dwell_proto::v1::{self, HistoryGap};
 
@@ -40,6 +40,7 @@ async fn newest_with_id(executor: &Executor, request: &v1::GetHistoryRequest) ->
     let mut newest = recorded.events.into_iter().map(|event| event.sequence).max().unwrap_or(0);
     loop {
         let v1::GetHistoryRequest { queue, message_id, .. } = request.clone();
+        executor.prefetch(Lookup::messages_by_id(&queue, &message_id, newest)).await;
         let permit = executor.read_permit(Consistency::Stale).await?;
         let found =
             permit.read(move |machine, store| machine.messages_by_id(store, &queue, &message_id, newest)).await??;
@@ -122,6 +123,7 @@ impl Walk<'_> {
 
     /// Returns a stage without events, and the time at which the message was stored, or 0 if it is gone.
     async fn read_stored(&mut self, queue: String, sequence: u64) -> Result<(v1::JobStage, u64), RequestError> {
+        self.executor.prefetch(Lookup::message(&queue, sequence)).await;
         let stored = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, store| {
             let view = machine.message(store, &queue, sequence)?;
             let from = view.as_ref().and_then(|view| view.record.moved_from.as_ref());

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use dwell_api::MessageStream;
-use dwell_consensus::proposer::{Batching, ProposeError};
+use dwell_consensus::proposer::{Pipeline, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_machine::Reply;
 use dwell_proto::v1::publish_stream_response::Outcome;
@@ -69,6 +69,7 @@ impl PublishHandler {
         mut tenure: Tenure,
     ) -> Result<(), Status> {
         let mut unconfirmed = FuturesOrdered::new();
+        let mut pipeline = self.executor.group().pipeline(fairness_key());
         let mut open = true;
         let mut stopping = false;
         let mut end = Ok(());
@@ -113,7 +114,8 @@ impl PublishHandler {
                     let audit = call.caller.audit().for_clients(messages.iter().map(|it| it.client_address.as_str()));
                     since_yield += messages.len().max(1);
                     is_pipelined |= request.follows_refusal;
-                    let (confirm, pause) = match self.begin_publish(call, &audit, request, is_pipelined).await {
+                    let begun = self.begin_publish(call, &audit, &mut pipeline, request, is_pipelined).await;
+                    let (confirm, pause) = match begun {
                         Ok((confirm, bytes)) => (Either::Left(confirm), self.admission.throttle_delay(bytes)),
                         Err(status) => {
                             audit.fail(&status);
@@ -154,6 +156,7 @@ impl PublishHandler {
         &self,
         call: &CallContext,
         audit: &CallAudit,
+        pipeline: &mut Pipeline,
         request: v1::PublishStreamRequest,
         is_pipelined: bool,
     ) -> Result<(impl Future<Output = Result<v1::PublishStreamResponse, Status>> + use<>, usize), Status> {
@@ -171,7 +174,7 @@ impl PublishHandler {
                 return Err(status);
             }
         };
-        let pending = self.executor.group().proposer.submit_for(fairness_key(), command, Batching::Immediate).await;
+        let pending = pipeline.submit(command).await;
         let (namespace, metrics) = (self.namespace.clone(), self.published.clone());
         let (bytes, audit) = (in_flight.bytes, audit.clone());
         let confirm = async move {

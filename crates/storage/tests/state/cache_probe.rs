@@ -1,0 +1,57 @@
+//! Tests of finding and loading the blocks that are not cached.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use dwell_machine::{Store as _, StoreRead, Table};
+use dwell_storage::state::{CacheMiss, StateStore, count_file_reads};
+
+use crate::support::open;
+
+fn flushed_store(directory: &Path) -> StateStore {
+    let mut store = open(directory);
+    store.put(Table::Groups, b"key", Bytes::from_static(b"value"));
+    store.put(Table::MessageIds, b"key", Bytes::from_static(b"value"));
+    store.commit(b"applied").unwrap();
+    store.flush().unwrap();
+    store
+}
+
+/// Returns whether a lookup and a scan find their rows.
+fn read(store: &impl StoreRead) -> [bool; 2] {
+    let got = store.get(Table::Groups, b"key");
+    let scanned = store.scan(Table::MessageIds, b"a", b"z", 10);
+    [got.is_ok_and(|value| value.is_some()), scanned.is_ok_and(|rows| rows.len() == 1)]
+}
+
+fn misses(store: &StateStore) -> Vec<CacheMiss> {
+    let probe = store.cache_probe();
+    let (_, file_reads) = count_file_reads(|| read(&probe));
+    assert_eq!(file_reads, 0);
+    probe.into_misses()
+}
+
+#[test]
+fn loading_the_misses_of_a_probe_spares_the_store_its_file_reads() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = flushed_store(directory.path());
+    let missed = misses(&store);
+    assert_eq!(missed.len(), 2);
+
+    let ((), file_reads) = count_file_reads(|| missed.iter().for_each(|miss| store.cache_loader().load(miss)));
+    assert!(file_reads >= 2, "{file_reads}");
+    assert_eq!(misses(&store), []);
+    assert_eq!(count_file_reads(|| read(&store)), ([true, true], 0));
+}
+
+#[test]
+fn a_loader_does_not_keep_its_store_open() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = flushed_store(directory.path());
+    let loader = store.cache_loader();
+    let missed = misses(&store);
+    drop(store);
+
+    loader.load(&missed[0]);
+    assert_eq!(read(&open(directory.path())), [true, true]);
+}
