@@ -78,6 +78,26 @@ async fn describing_a_queue_does_not_wait_for_later_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_batch_of_mutations_does_not_start_while_too_many_are_unfinished() {
+    let fixture = Fixture::start().await;
+    let inventory = InventoryHandler::new(fixture.server.resources());
+    let by = Some(v1::target::By::MessageId("a".into()));
+    let target = Some(v1::Target { queue: "q".into(), by, ..Default::default() });
+    let request = Some(v1::batched_mutation::Request::Recall(v1::RecallRequest { target, producer: None }));
+    let batch = v1::MutateBatchRequest { mutations: vec![v1::BatchedMutation { request }; 256] };
+    let send = || Box::pin(inventory.mutate_batch(&fixture.call, batch.clone()));
+
+    let mut unfinished: Vec<_> = (0..16).map(|_| send()).collect();
+    unfinished.retain_mut(|call| call.now_or_never().is_none());
+    let refusal = tonic::Status::from(send().await.unwrap_err());
+    assert_eq!(v1::Failure::from(&refusal).reason(), v1::ErrorReason::Overloaded);
+
+    drop(unfinished);
+    assert_eq!(send().await.unwrap().results.len(), 256);
+    fixture.executor.group().stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn describing_a_queue_does_not_wait_for_a_backlog_of_message_reads() {
     let fixture = Fixture::start().await;
     let inventory = InventoryHandler::new(fixture.server.resources());

@@ -12,7 +12,9 @@ mod timeline;
 use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
+use dwell_consensus::proposer::FairnessKey;
 use dwell_machine::{ExpireNow, Lookup, Mutation, Recall, Refusal, Retry};
+use dwell_pools::Shares;
 use dwell_proto::v1;
 
 use super::deliveries::stored_message_to_proto;
@@ -37,6 +39,8 @@ pub struct InventoryHandler {
     bulk: BulkMutator,
     namespace: Namespace,
     in_flight: PerUserLimits,
+    /// The requests of the batches that are being executed.
+    batched: Shares<FairnessKey>,
     clock: ClusterClock,
 }
 
@@ -48,6 +52,7 @@ impl InventoryHandler {
             bulk: BulkMutator::new(resources),
             namespace: resources.namespace.clone(),
             in_flight: resources.in_flight.clone(),
+            batched: Shares::new(batch::EXECUTING_MAX),
             clock: resources.clock.clone(),
         }
     }

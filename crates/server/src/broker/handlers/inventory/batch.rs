@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use dwell_api::Operation;
+use dwell_consensus::proposer::FairnessKey;
 use dwell_machine::{Command, Mutation, ProducerSequence, Publish, Recall, Reply, Transact};
+use dwell_pools::Share;
 use dwell_proto::v1;
 use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::batched_result::Outcome;
 use prost::Name;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::InventoryHandler;
@@ -20,7 +22,14 @@ use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::{accepted, accepted_from_durable};
 use crate::broker::handlers::mutate::{command_for, response_of};
 use crate::broker::validate;
-use crate::status::failure_of;
+use crate::status::{failure_of, overloaded};
+
+/// The number of batched requests that a namespace executes at once. One user can have half of them.
+///
+/// Without a limit, the batches of a burst would advance in lockstep, and all of them could time out halfway.
+pub(super) const EXECUTING_MAX: usize = 4096;
+/// The longest time for which a batch waits to be executed. It leaves most of a client's timeout for the execution.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A request of a batch that has been authorized and validated.
 struct Item {
@@ -40,6 +49,7 @@ impl InventoryHandler {
         request: v1::MutateBatchRequest,
     ) -> Result<v1::MutateBatchResponse, RequestError> {
         validate::mutation_batch(&request)?;
+        let share = self.admit_batch(request.mutations.len()).await?;
         let mut items: Vec<Item> = request.mutations.into_iter().map(|mutation| self.item(call, mutation)).collect();
 
         // Numbers are skipped only for the sake of later requests. A user without permissions thus proposes nothing.
@@ -50,9 +60,10 @@ impl InventoryHandler {
         let mut commands: Vec<Command> = items.iter_mut().filter_map(|item| item.command.take()).collect();
         mark_pipelined(&mut commands);
 
-        self.pace_rejections(call, items.iter().filter(|item| item.queue.is_err()).count()).await;
+        let rejected = items.iter().filter(|item| item.queue.is_err()).count();
         let mut replies = Vec::with_capacity(commands.len());
         let interruption = self.executor.commit_all(commands, &mut replies).await.err().map(Status::from);
+        drop(share);
 
         let mut replies = replies.into_iter();
         let mut results = Vec::with_capacity(items.len());
@@ -61,7 +72,19 @@ impl InventoryHandler {
             let reply = reply.ok_or_else(|| interruption.clone().map_or(RequestError::UnexpectedReply, Into::into));
             results.push(self.conclude(item, reply));
         }
+
+        self.pace_rejections(call, rejected).await;
         interruption.map_or(Ok(v1::MutateBatchResponse { results }), |status| Err(status.into()))
+    }
+
+    /// Waits until a batch of `count` requests may be executed. A user's batches are admitted in order.
+    async fn admit_batch(&self, count: usize) -> Result<Share<FairnessKey>, Status> {
+        timeout(WAIT_MAX, self.batched.wait_for(fairness_key(), count)).await.map_err(|_| {
+            overloaded(format!(
+                "too many recalls and reschedules in progress: this client has used its share of the namespace's \
+                 limit of {EXECUTING_MAX}; make fewer calls at once, or retry with backoff"
+            ))
+        })
     }
 
     fn item(&self, call: &CallContext, mutation: v1::BatchedMutation) -> Item {
