@@ -6,7 +6,9 @@ use std::sync::Weak;
 use dwell_machine::{RowKey, StoreError, StoreRead, Table, Value};
 use rocksdb::perf::{PerfContext, PerfMetric};
 
+use super::column_family::Family;
 use super::committed::Committed;
+use super::database::Database;
 use super::scan;
 
 /// The maximum number of reads through one probe. With [`SCAN_ROWS_MAX`], it bounds the work of a probe, however many
@@ -106,12 +108,29 @@ impl CacheLoader {
             return;
         };
         match &miss.0 {
+            Read::Get { table, key } | Read::Scan { table, from: key, .. }
+                if Family::of(*table) == Family::Messages =>
+            {
+                load_without_blob(&database, *table, key);
+            }
             Read::Get { table, key } => drop(database.get(*table, key)),
             Read::Scan { table, from, to, limit } => {
                 let stored = database.dense_rows(*table, from, to, true);
                 drop(scan::merged_until(stored, std::iter::empty(), *table, |found| found.len() >= *limit));
             }
         }
+    }
+}
+
+/// Loads the blocks that a lookup of `key` needs, but not a value in a blob file. Such a value is never cached, and every
+/// thread could hold one of the maximum message size.
+fn load_without_blob(database: &Database, table: Table, key: &[u8]) {
+    // No row has the next key. Looking it up loads the same filters, and the block in the last level, which has none.
+    drop(database.get(table, &scan::successor(key)));
+
+    if database.get_cached(table, key).is_err() {
+        // A seek in an empty range loads the key's block in every level, and stops before the value.
+        drop(database.rows(table, key, key));
     }
 }
 

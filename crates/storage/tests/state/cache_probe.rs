@@ -55,3 +55,39 @@ fn a_loader_does_not_keep_its_store_open() {
     loader.load(&missed[0]);
     assert_eq!(read(&open(directory.path())), [true, true]);
 }
+
+/// Returns the number of bytes that this thread has read from files.
+#[cfg(target_os = "linux")]
+fn bytes_read() -> usize {
+    let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+    counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_loader_reads_the_blocks_of_a_message_but_not_its_blob() {
+    use std::hash::{BuildHasher as _, RandomState};
+
+    const BLOB_BYTES: usize = 1 << 20;
+    let hasher = RandomState::new();
+    let incompressible = (0..BLOB_BYTES / 8).flat_map(|number| hasher.hash_one(number).to_le_bytes());
+
+    // The messages are in the newer of two files, whose filter is consulted.
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    let small = Bytes::from_static(b"value");
+    for rows in [[(b"a", small.clone()), (b"z", small.clone())], [(b"b", incompressible.collect()), (b"c", small)]] {
+        for (key, value) in rows {
+            store.put(Table::Messages, key, value);
+        }
+        store.commit(b"applied").unwrap();
+        store.flush().unwrap();
+    }
+
+    let probe = store.cache_probe();
+    assert!(probe.get(Table::Messages, b"b").is_err());
+    let before = bytes_read();
+    store.cache_loader().load(&probe.into_misses()[0]);
+    assert!(bytes_read() - before < BLOB_BYTES / 2);
+    assert!(store.cache_probe().get(Table::Messages, b"c").unwrap().is_some());
+}
