@@ -3,6 +3,7 @@
 use dwell_machine::Command;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio_util::sync::CancellationToken;
 
 use super::{Batching, PendingReply, Proposer};
 use crate::raft::reads::Reads;
@@ -11,18 +12,22 @@ use crate::types::FairnessKey;
 
 /// An ordered series of commands, such as the requests of a stream. A command that waits for the disk delays only the
 /// later commands of its own pipeline.
+///
+/// Dropping a pipeline discards the commands that have not entered the proposer's queue. Nothing would limit their
+/// number or age any more, and the client's retries would have to wait behind them.
 pub struct Pipeline {
     proposer: Proposer,
     reads: Reads,
     tasks: TaskScope,
     key: FairnessKey,
-    /// A channel that closes once the last deferred command has entered the proposer's queue.
+    /// A channel that is signalled once the last deferred command has entered the proposer's queue.
     deferred: Option<oneshot::Receiver<()>>,
+    dropped: CancellationToken,
 }
 
 impl Pipeline {
     pub(crate) fn new(proposer: Proposer, reads: Reads, tasks: TaskScope, key: FairnessKey) -> Pipeline {
-        Pipeline { proposer, reads, tasks, key, deferred: None }
+        Pipeline { proposer, reads, tasks, key, deferred: None, dropped: CancellationToken::new() }
     }
 
     /// Submits a command after the earlier ones, without waiting for the disk. The caller must limit the number of
@@ -40,14 +45,28 @@ impl Pipeline {
         let previous = self.deferred.replace(deferred);
         let proposer = self.proposer.clone();
         let reads = self.reads.clone();
-        self.tasks.spawn(async move {
+        let defer = async move {
             reads.prefetch_selection(key, selection, &[&command]).await;
-            if let Some(previous) = previous {
-                let _ = previous.await;
+            // If the previous command was discarded, this one would leave a gap.
+            if let Some(previous) = previous
+                && previous.await.is_err()
+            {
+                return;
             }
             proposer.enqueue(key, command, Batching::Immediate, 0, reply).await;
-            drop(queued);
+            let _ = queued.send(());
+        };
+
+        let dropped = self.dropped.clone();
+        self.tasks.spawn(async move {
+            dropped.run_until_cancelled(defer).await;
         });
         PendingReply(receiver)
+    }
+}
+
+impl Drop for Pipeline {
+    fn drop(&mut self) {
+        self.dropped.cancel();
     }
 }

@@ -79,7 +79,10 @@ impl Reads {
         // With `with_state`, openraft would log an error for each request that is cancelled meanwhile.
         let (sender, receiver) = oneshot::channel();
         let request = self.raft.external_state_machine_request(move |state_machine: &mut StateMachine| {
-            let _ = sender.send(prefetch::probe(state_machine.machine(), state_machine.store(), lookups));
+            // A cancelled request has given up its share, which limits the probes that wait here.
+            if !sender.is_closed() {
+                let _ = sender.send(prefetch::probe(state_machine.machine(), state_machine.store(), lookups));
+            }
             Box::pin(std::future::ready(()))
         });
         // If Raft has stopped, the request itself reports that.

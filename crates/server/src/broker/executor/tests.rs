@@ -157,3 +157,29 @@ async fn a_pipeline_keeps_its_order_while_commands_are_prefetched() {
     }
     fixture.executor.group().stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_a_pipeline_discards_the_commands_that_wait_for_a_prefetch() {
+    let fixture = Fixture::start().await;
+    let group = fixture.executor.group();
+    // Probes wait behind this read.
+    let (resume, resumed) = std::sync::mpsc::channel::<()>();
+    let mut stalled = Box::pin(group.reads().read_rows(Consistency::Stale, move |_, _| resumed.recv().is_ok()));
+    assert!((&mut stalled).now_or_never().is_none());
+
+    let mut pipeline = group.pipeline(FairnessKey::default());
+    let mut pending = Vec::new();
+    for dedupe_id in ["once", ""] {
+        let message = PublishMessage { routing_key: "q".into(), dedupe_id: dedupe_id.into(), ..Default::default() };
+        pending.push(pipeline.submit(Command::Publish(Publish { messages: vec![message], producer: None })).await);
+    }
+    drop(pipeline);
+
+    for reply in pending {
+        let reply = timeout(TIMEOUT, reply.wait()).await;
+        assert!(reply.expect("the command should not wait for its probe").is_err());
+    }
+    resume.send(()).unwrap();
+    assert!(stalled.await.unwrap());
+    group.stop().await;
+}
