@@ -1,7 +1,8 @@
 //! Tuning of glibc's allocator, which RocksDB uses.
 //!
 //! glibc reads its settings only at startup, so these functions re-execute the program. They return only if they do not
-//! do so: when no tuning is needed, when the environment already has one of the settings, or when `exec` fails.
+//! do so: when no tuning is needed, when the environment already has one of the settings, when they have been
+//! tried before, or when `exec` fails.
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -38,10 +39,20 @@ fn restart_with(settings: &[(&str, &str)]) {
         return;
     }
 
+    // Since version 2.39, glibc removes the settings from the environment of a program that has file capabilities or a
+    // set-ID bit. Without a record of the attempt, such a program would restart forever.
+    let markers: Vec<_> = settings.iter().map(|(name, value)| (format!("_DWELL_{name}"), value)).collect();
+    if markers.iter().any(|(marker, _)| env::var_os(marker).is_some()) {
+        tracing::warn!(?settings, "glibc has discarded allocator settings; the node may use more memory than budgeted");
+        return;
+    }
+
     let mut arguments = env::args_os();
     let name = arguments.next().unwrap_or_default();
     let error = match env::current_exe() {
-        Ok(program) => Command::new(program).arg0(name).args(arguments).envs(settings.iter().copied()).exec(),
+        Ok(program) => {
+            Command::new(program).arg0(name).args(arguments).envs(settings.iter().copied()).envs(markers).exec()
+        }
         Err(error) => error,
     };
     tracing::warn!(%error, ?settings, "failed to tune the allocator; the node may use more memory than budgeted");

@@ -80,3 +80,11 @@ async fn a_node_limits_the_arenas_of_the_system_allocator() {
     let environment = std::fs::read(format!("/proc/{}/environ", cluster.nodes()[0].process_id().unwrap())).unwrap();
     assert!(environment.split(|byte| *byte == 0).any(|variable| variable == b"MALLOC_ARENA_MAX=1"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_does_not_restart_again_if_its_allocator_settings_were_discarded() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, _) = node_after("unset MALLOC_ARENA_MAX; export _DWELL_MALLOC_ARENA_MAX=1", directory.path()).await;
+    let environment = std::fs::read(format!("/proc/{}/environ", cluster.nodes()[0].process_id().unwrap())).unwrap();
+    assert!(!environment.split(|byte| *byte == 0).any(|variable| variable == b"MALLOC_ARENA_MAX=1"));
+}
