@@ -42,10 +42,11 @@ async fn a_thousand_consumers_on_one_stream_can_acknowledge_separately() {
     let (requests, receiver) = mpsc::channel(MESSAGES);
     let separate = ReceiverStream::new(receiver).then(|request| tokio::task::yield_now().map(move |()| request));
     let mut responses = client.messages.consume(separate.boxed()).await.unwrap().into_inner();
-    let send =
-        |consumer, request| requests.try_send(ConsumeRequest { request: Some(request), consumer, started: None });
+    let send = |consumer, request| {
+        requests.try_send(ConsumeRequest { request: Some(request), consumer, started: None }).unwrap();
+    };
     for consumer in 1..=CONSUMERS as u32 {
-        send(consumer, Request::Attach(Attach { queue: "q".into(), credit: 5, ..Default::default() })).unwrap();
+        send(consumer, Request::Attach(Attach { queue: "q".into(), credit: 5, ..Default::default() }));
     }
     let mut leases = Vec::new();
     while leases.len() < MESSAGES {
@@ -55,7 +56,7 @@ async fn a_thousand_consumers_on_one_stream_can_acknowledge_separately() {
     }
 
     for (consumer, lease) in leases {
-        send(consumer, Request::Ack(SettleAck { leases: vec![lease], ..Default::default() })).unwrap();
+        send(consumer, Request::Ack(SettleAck { leases: vec![lease], ..Default::default() }));
     }
     for _ in 0..MESSAGES {
         assert_eq!(next(&mut responses).await.1, Response::Settled(Settled::default()));
