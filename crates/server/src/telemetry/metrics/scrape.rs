@@ -277,7 +277,7 @@ fn record_sums(summaries: &[Option<Summary>], scrape: &Registry) -> prometheus::
         ),
         (
             "dwell_garbage_entries",
-            "Deletions that wait for the sweep after a burst of delayed messages. An acknowledged message has two.",
+            "Deletions that wait for the sweep after a burst of delayed messages. An acknowledged or forwarded message has two.",
             sum(|it| it.garbage_entries),
         ),
         (
