@@ -109,7 +109,9 @@ func (c caller) retry(ctx context.Context, method string, request any, send send
 		if !retryable {
 			return c.finalError(err)
 		}
-		*c.repeated = *c.repeated || failed.sent && c.policy != readOnly
+		// A batch of mutations can reach a resource limit after some of them have been applied.
+		partial := failed.exhausted && method == pb.Inventory_MutateBatch_FullMethodName
+		*c.repeated = *c.repeated || partial || failed.sent && c.policy != readOnly
 		if retry.shouldWarn() {
 			c.log.WarnContext(ctx, "dwell: no node is available; retrying", "method", method, "error", failed)
 		}

@@ -2,6 +2,7 @@ package dwell
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -29,6 +30,9 @@ type mutationBatcher struct {
 	inFlight int
 	waiting  []*batchedCall
 	timer    *time.Timer // flushes waiting
+
+	// fence holds the attempts in flight that carry a withdrawn call.
+	fence map[chan struct{}]struct{}
 }
 
 // batchedCall is a recall or reschedule that shares a request.
@@ -36,7 +40,9 @@ type batchedCall struct {
 	target *pb.Target
 	time   *pb.NewTime // nil for a recall
 
-	sent, withdrawn bool // guarded by mutationBatcher.mu
+	// These are guarded by mutationBatcher.mu.
+	attemptEnded chan struct{} // closed once the latest attempt has ended; nil while unsent
+	withdrawn    bool
 
 	done     chan struct{} // closed once response or err is set
 	response *pb.MutationResponse
@@ -92,16 +98,46 @@ func (c *Client) mutateAlone(ctx context.Context, target *pb.Target, due *pb.New
 	})
 }
 
-// withdraw removes a call from later attempts, which could change a message that its caller has published since. It
-// returns the call's error.
+// withdraw removes a call from later attempts, which could change a message that its caller has published since. For
+// the same reason, it makes publishes wait for the attempt in flight. It returns the call's error.
 func (b *mutationBatcher) withdraw(call *batchedCall) *Error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	call.withdrawn = true
-	if call.sent {
-		return newError(ErrOutcomeUnknown, "the call was cancelled in flight, and may have taken effect")
+	if call.attemptEnded == nil {
+		return newError(ErrUnavailable, "the call was cancelled before it was sent")
 	}
-	return newError(ErrUnavailable, "the call was cancelled before it was sent")
+
+	select {
+	case <-call.attemptEnded:
+	default:
+		if b.fence == nil {
+			b.fence = map[chan struct{}]struct{}{}
+		}
+		b.fence[call.attemptEnded] = struct{}{}
+	}
+	return newError(ErrOutcomeUnknown, "the call was cancelled in flight, and may have taken effect")
+}
+
+// waitForFence waits until the attempts that now carry a withdrawn call have ended.
+func (b *mutationBatcher) waitForFence(ctx context.Context, deadline time.Time) error {
+	b.mu.Lock()
+	attempts := slices.Collect(maps.Keys(b.fence))
+	b.mu.Unlock()
+	if len(attempts) == 0 {
+		return nil
+	}
+
+	bound, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	for _, ended := range attempts {
+		select {
+		case <-ended:
+		case <-bound.Done():
+			return newError(ErrUnavailable, "a cancelled recall or reschedule is still in flight").because(contextError(ctx))
+		}
+	}
+	return nil
 }
 
 func (c *Client) finishMutationRequest() {
@@ -157,7 +193,9 @@ func (c *Client) sendMutations(caller caller, calls []*batchedCall) ([]*pb.Batch
 	p := c.takeProducer()
 	response := new(pb.MutateBatchResponse)
 	err := caller.retry(context.Background(), method, nil, func(ctx context.Context, conn *conn, opts []grpc.CallOption) error {
-		return conn.Invoke(caller.outgoing(ctx, conn.address), method, c.mutations.attempt(calls, p), response, opts...)
+		ended := make(chan struct{})
+		defer c.mutations.endAttempt(ended)
+		return conn.Invoke(caller.outgoing(ctx, conn.address), method, c.mutations.attempt(calls, p, ended), response, opts...)
 	})
 
 	// Unless the last request has succeeded, some numbers may be unused.
@@ -168,16 +206,23 @@ func (c *Client) sendMutations(caller caller, calls []*batchedCall) ([]*pb.Batch
 	return response.Results, err
 }
 
-// attempt returns the request for an attempt that is about to be sent.
-func (b *mutationBatcher) attempt(calls []*batchedCall, p producer) *pb.MutateBatchRequest {
+// attempt returns the request for an attempt that is about to be sent. The caller must pass ended to endAttempt.
+func (b *mutationBatcher) attempt(calls []*batchedCall, p producer, ended chan struct{}) *pb.MutateBatchRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	mutations := make([]*pb.BatchedMutation, len(calls))
 	for i, call := range calls {
-		call.sent = true
+		call.attemptEnded = ended
 		mutations[i] = call.numbered(&pb.ProducerSequence{ProducerId: p.id, Sequence: p.sequence + uint64(i) + 1})
 	}
 	return &pb.MutateBatchRequest{Mutations: mutations}
+}
+
+func (b *mutationBatcher) endAttempt(ended chan struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.fence, ended)
+	close(ended)
 }
 
 func (call *batchedCall) numbered(number *pb.ProducerSequence) *pb.BatchedMutation {

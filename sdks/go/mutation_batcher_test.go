@@ -1,8 +1,16 @@
 package dwell
 
 import (
+	"context"
 	"errors"
+	"net"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "dwell.example/dwell/dwellv1"
 )
@@ -16,14 +24,88 @@ func TestAWithdrawnCallKeepsItsNumberButHasNoTarget(t *testing.T) {
 	if err := b.withdraw(calls[0]); !errors.Is(err, ErrUnavailable) {
 		t.Errorf("a call that was never sent returned %v", err)
 	}
-	b.attempt(calls, p)
+	b.attempt(calls, p, make(chan struct{}))
 	if err := b.withdraw(calls[1]); !errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("a call that was sent returned %v", err)
 	}
-	for i, mutation := range b.attempt(calls, p).Mutations {
+	for i, mutation := range b.attempt(calls, p, make(chan struct{})).Mutations {
 		recall := mutation.GetRecall()
 		if (recall.Target != nil) != (i == 2) || recall.Producer.Sequence != uint64(8+i) {
 			t.Errorf("request %d of the retry is %v", i, recall)
 		}
+	}
+}
+
+// connectToFake returns a client that batches every recall. Its server passes batches to onBatch, and answers other
+// calls with an empty message.
+func connectToFake(t *testing.T, onBatch func() error) *Client {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+		if method, _ := grpc.MethodFromServerStream(stream); method == pb.Inventory_MutateBatch_FullMethodName {
+			return onBatch()
+		}
+		return stream.SendMsg(new(pb.TransactResponse))
+	}))
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+
+	client, err := Connect(Config{Servers: []string{listener.Addr().String()}, Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	client.mutations.inFlight = 1
+	return client
+}
+
+func TestPublishesWaitForTheAttemptThatCarriesACancelledCall(t *testing.T) {
+	recalling, cancelRecall := context.WithCancel(t.Context())
+	released := make(chan struct{})
+	client := connectToFake(t, func() error {
+		cancelRecall()
+		<-released
+		return status.Error(codes.InvalidArgument, "refused")
+	})
+	if _, err := client.Queue("q").Recall(recalling, ID("a")); !errors.Is(err, ErrOutcomeUnknown) {
+		t.Fatalf("the recall returned %v", err)
+	}
+
+	transaction := Transaction{Messages: []Envelope{{Queue: "q"}}}
+	for name, publish := range map[string]func(context.Context) error{
+		"publish": func(ctx context.Context) error {
+			_, err := client.Queue("q").Publish(ctx, nil)
+			return err
+		},
+		"transaction": func(ctx context.Context) error {
+			_, err := client.Transact(ctx, transaction)
+			return err
+		},
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		if err := publish(ctx); !errors.Is(err, ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the %s returned %v", name, err)
+		}
+		cancel()
+	}
+
+	close(released)
+	if _, err := client.Transact(t.Context(), transaction); err != nil {
+		t.Errorf("the transaction after the attempt returned %v", err)
+	}
+}
+
+func TestTheOutcomeIsUnknownIfABatchReachesAResourceLimit(t *testing.T) {
+	var retried atomic.Bool
+	client := connectToFake(t, func() error {
+		if retried.Swap(true) {
+			return status.Error(codes.PermissionDenied, "refused")
+		}
+		return status.Error(codes.ResourceExhausted, "overloaded")
+	})
+	if _, err := client.Queue("q").Recall(t.Context(), ID("a")); !errors.Is(err, ErrOutcomeUnknown) {
+		t.Errorf("the recall returned %v", err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	pb "dwell.example/dwell/dwellv1"
 )
@@ -37,9 +38,16 @@ func (c *Client) Transact(ctx context.Context, t Transaction) ([]Published, erro
 	for _, m := range t.Acks {
 		m.transactions.Add(1)
 	}
+	conn := c.caller(idempotent)
+	conn.deadline = time.Now().Add(c.pool.timeout)
 	response, err := sequenced(c, func(producer *pb.ProducerSequence) (*pb.TransactResponse, error) {
+		if len(t.Messages) > 0 {
+			if err := c.mutations.waitForFence(ctx, conn.deadline); err != nil {
+				return nil, err
+			}
+		}
 		request.Producer = producer
-		return pb.NewMessagesClient(c.caller(idempotent)).Transact(ctx, request)
+		return pb.NewMessagesClient(conn).Transact(ctx, request)
 	})
 	for _, m := range t.Acks {
 		m.endTransaction(err)

@@ -5,6 +5,7 @@ pub(crate) mod backoff;
 pub(crate) mod channel;
 pub(crate) mod dialer;
 pub(crate) mod directory;
+pub(crate) mod fence;
 mod liveness;
 pub(crate) mod pool;
 pub(crate) mod retry;

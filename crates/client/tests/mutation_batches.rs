@@ -1,10 +1,14 @@
 //! The batching of concurrent recalls, tested against a scripted node.
 
-use dwell_client::{Client, Error, ErrorReason, Mutation, Target};
+use std::pin::pin;
+use std::time::Duration;
+
+use dwell_client::{Client, Error, ErrorReason, Mutation, PublishMessage, PublisherOptions, Target, Transaction};
 use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::batched_result::Outcome;
+use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -12,11 +16,13 @@ use tonic::Status;
 
 use crate::fake::{BatchCall, FakeNode, long_timeouts};
 
+const RETRY_DEADLINE: Duration = Duration::from_secs(20);
+
 async fn start() -> (FakeNode, Client, mpsc::Receiver<BatchCall>) {
     let node = FakeNode::start().await;
     let (sender, batches) = mpsc::channel(1);
     node.script.lock().batches = Some(sender);
-    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts().retry_deadline(RETRY_DEADLINE)).unwrap();
     (node, client, batches)
 }
 
@@ -96,4 +102,40 @@ async fn calls_are_sent_again_if_the_server_has_lost_their_producer() {
 
     assert!(join_all(recalls).await.into_iter().all(|result| result.unwrap().is_ok()));
     assert_eq!(node.script.lock().recalls.len(), 3);
+}
+
+#[tokio::test]
+async fn publishes_wait_for_the_attempt_that_carries_a_cancelled_call() {
+    let (_node, client, mut batches) = start().await;
+    let publisher = client.publisher(PublisherOptions::default());
+    let message = || PublishMessage::new("q", "body");
+    let mut recalls = start_recalls(&client, 3);
+    let (_, answer) = batches.recv().await.unwrap();
+    client.transact(Transaction::new().publish(message())).await.unwrap();
+
+    let cancelled = recalls.remove(1);
+    cancelled.abort();
+    cancelled.await.unwrap_err();
+
+    let mut transaction = pin!(client.transact(Transaction::new().publish(message())));
+    assert!(transaction.as_mut().now_or_never().is_none());
+    tokio::time::pause();
+    tokio::time::advance(RETRY_DEADLINE).await;
+    tokio::time::resume();
+    assert!(matches!(transaction.await, Err(Error::Unavailable { .. })));
+
+    let mut submission = pin!(publisher.submit_one(message()));
+    assert!(submission.as_mut().now_or_never().is_none());
+    answer.send(Ok(response(&[None; 2]))).unwrap();
+    drop(submission.await.unwrap());
+}
+
+#[tokio::test]
+async fn the_outcome_is_unknown_if_the_response_is_too_large() {
+    let (_node, client, mut batches) = start().await;
+    let mut recalls = start_recalls(&client, 2);
+    let (_, answer) = batches.recv().await.unwrap();
+    answer.send(Err(Status::out_of_range("message length too large"))).unwrap();
+
+    assert!(matches!(recalls.remove(1).await.unwrap(), Err(Error::Unknown(_))));
 }

@@ -1,12 +1,14 @@
 import asyncio
+import copy
 from typing import Any
 
 import pytest
 
 import dwell
 import dwell.aio
-from dwell.v1.methods import MUTATE_BATCH, RECALL
+from dwell.v1.methods import MUTATE_BATCH, PUBLISH, RECALL, TRANSACT
 from dwell.wire.cluster import Cluster
+from dwell.wire.failures import Failure
 
 
 @pytest.fixture
@@ -63,5 +65,66 @@ def test_a_cancelled_call_is_withdrawn_from_the_retries_of_its_batch(
             await asyncio.wait(recalls)
             assert [mutation.recall.HasField("target") for mutation in sent[-1][1].mutations] == [False, True]
             assert recalls[2].result().outcome == "unknown"
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_publish_waits_for_the_attempt_that_carries_a_cancelled_call(
+    queue: dwell.Queue, sent: list[tuple[str, Any]], monkeypatch: pytest.MonkeyPatch, in_transaction: bool
+) -> None:
+    attempt = Cluster._attempt
+    held, released = asyncio.Event(), asyncio.Event()
+
+    async def hold(cluster: Cluster, method: Any, request: Any, *more: Any) -> Any:
+        if method.path == MUTATE_BATCH.path:
+            request = copy.deepcopy(request)
+            held.set()
+            await released.wait()
+        return await attempt(cluster, method, request, *more)
+
+    async def publish(client: dwell.aio.Client) -> None:
+        if in_transaction:
+            async with client.transaction() as transaction:
+                transaction.publish(client.queue(queue.name), b"", id="b", delay="1h")
+        else:
+            await client.queue(queue.name).publish(b"", id="b", delay="1h")
+
+    async def run() -> None:
+        async with dwell.aio.connect() as client:
+            recalls = [asyncio.create_task(client.queue(queue.name).recall(id=name)) for name in "abc"]
+            await held.wait()
+            recalls[1].cancel()
+            await asyncio.wait(recalls[:2])
+
+            sent.clear()
+            publishing = asyncio.create_task(publish(client))
+            # Without the fence, the publish is sent during this round trip.
+            await client.queue(queue.name).describe()
+            assert not {PUBLISH.path, TRANSACT.path} & {path for path, _ in sent}
+
+            released.set()
+            await asyncio.gather(publishing, recalls[2])
+            assert (await client.queue(queue.name).recall(id="b")).outcome == "done"
+
+    monkeypatch.setattr(Cluster, "_attempt", hold)
+    asyncio.run(run())
+
+
+def test_the_outcome_is_unknown_if_a_batch_reaches_a_resource_limit(
+    queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(*_: Any) -> Any:
+        # Yield, so that the second call finds the first in flight.
+        await asyncio.sleep(0)
+        raise Failure("overloaded", sent=False, hint_s=5, exhausted=dwell.ResourceExhausted("overloaded"))
+
+    async def run() -> None:
+        async with dwell.aio.connect(timeout="1s") as client:
+            monkeypatch.setattr(Cluster, "_attempt", refuse)
+            recalls = [client.queue(queue.name).recall(id=name) for name in "ab"]
+            alone, batched = await asyncio.gather(*recalls, return_exceptions=True)
+            assert isinstance(alone, dwell.ResourceExhausted)
+            assert isinstance(batched, dwell.OutcomeUnknown)
 
     asyncio.run(run())

@@ -30,6 +30,8 @@ interface Call {
   /** The new due time, or undefined for a recall. */
   time?: NewTime;
   state: "queued" | "sent" | "aborted";
+  /** Resolves once the latest attempt that carries the call has ended. */
+  attemptEnded?: Promise<void>;
   resolve(response: MutationResponse): void;
   reject(error: unknown): void;
 }
@@ -91,6 +93,7 @@ export class Mutator {
       const cause = signal?.reason;
       call.reject(call.state === "sent" ? afterUncertainAttempt(cause) : cause);
       call.state = "aborted";
+      if (call.attemptEnded) this.transport.fence.add(call.attemptEnded);
     };
     return response.finally(onAbort(signal, abort));
   }
@@ -114,7 +117,9 @@ export class Mutator {
 
   async #sendBatch(calls: Call[]): Promise<void> {
     let maybeApplied = false;
+    let endAttempt = () => {};
     const options = {
+      appliesInParts: true,
       onUncertain: () => {
         maybeApplied = true;
       },
@@ -123,9 +128,14 @@ export class Mutator {
     const send = (producer: ProducerSequence) => {
       const first = producer.sequence;
       producer.sequence += BigInt(calls.length - 1);
-      const request = () => ({
-        mutations: calls.map((call, index) => attempt(call, { ...producer, sequence: first + BigInt(index) })),
-      });
+      const request = () => {
+        endAttempt();
+        const ended = new Promise<void>((resolve) => {
+          endAttempt = resolve;
+        });
+        const numbered = (index: number) => ({ ...producer, sequence: first + BigInt(index) });
+        return { mutations: calls.map((call, index) => attempt(call, numbered(index), ended)) };
+      };
       return this.transport.invokeWith(InventoryService.mutateBatch, request, "idempotent", options);
     };
 
@@ -135,15 +145,18 @@ export class Mutator {
       for (const [index, call] of calls.entries()) settle(call, results[index], maybeApplied);
     } catch (error) {
       for (const call of calls) call.reject(error);
+    } finally {
+      endAttempt();
     }
   }
 }
 
 /** Returns a call's request for an attempt that is about to be sent. */
-function attempt(call: Call, producer: ProducerSequence): BatchedMutation {
+function attempt(call: Call, producer: ProducerSequence, ended: Promise<void>): BatchedMutation {
   // Withdraw an aborted call, or a retry could change a message that its caller has published since.
   if (call.state === "aborted") return { recall: { target: undefined, producer } };
   call.state = "sent";
+  call.attemptEnded = ended;
   const { target, time } = call;
   return time ? { reschedule: { target, time, producer } } : { recall: { target, producer } };
 }

@@ -55,8 +55,10 @@ export class Transaction {
     const { producers, transport } = this.#context;
     const acks = Array.from(this.#acks, ([queue, leases]) => ({ queue, leases: [...leases] }));
     const request = { acks, messages: this.#messages };
+    const deadline = performance.now() + transport.config.timeoutMs;
+    if (transport.fence.isBlocking && this.#messages.length > 0) await transport.fence.wait(deadline, signal);
     const { results } = await producers.use((producer) =>
-      transport.invoke(MessagesService.transact, { ...request, producer }, "idempotent", { signal }),
+      transport.invoke(MessagesService.transact, { ...request, producer }, "idempotent", { signal, deadline }),
     );
     for (const lease of acks.flatMap(({ leases }) => leases)) {
       lease.settling = true;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client as GrpcClient } from "@grpc/grpc-js";
-import { InvalidArgument, NotFound } from "dwell-client";
+import { InvalidArgument, NotFound, OutcomeUnknown } from "dwell-client";
 import { useServer } from "./support.js";
 
 const namespace = useServer();
@@ -46,4 +46,42 @@ test("an aborted recall is withdrawn from its batch", async () => {
   process.nextTick(() => controller.abort(reason));
   assert.equal((await recalls)[2].outcome, "done");
   assert.equal((await queue.recall("b")).outcome, "done");
+});
+
+test("publishes wait for the attempt that carries an aborted recall", async (context) => {
+  const { client } = await namespace();
+  const queue = await client.queue("orders").declare();
+  const controller = new AbortController();
+  const send = GrpcClient.prototype.makeUnaryRequest;
+  const methods: unknown[] = [];
+  let release = () => {};
+  context.mock.method(GrpcClient.prototype, "makeUnaryRequest", function (this: GrpcClient, ...call: unknown[]) {
+    const method = String(call[0]).split("/").at(-1);
+    methods.push(method);
+    if (method === "MutateBatch") {
+      const respond = call.pop() as (...result: unknown[]) => void;
+      call.push((...result: unknown[]) => {
+        release = () => respond(...result);
+        controller.abort();
+      });
+    }
+    return Reflect.apply(send, this, call);
+  });
+
+  await Promise.all([
+    queue.recall("a"),
+    assert.rejects(queue.recall("b", { signal: controller.signal }), OutcomeUnknown),
+  ]);
+  const publishes = Promise.all([
+    queue.publish(null, { id: "b" }),
+    client.transaction((transaction) => transaction.publish(queue, null, { id: "c" })),
+  ]);
+  // Without the fence, the publishes are sent during these round trips.
+  await queue.describe();
+  await queue.describe();
+  const early = methods.filter((method) => method === "Publish" || method === "Transact");
+
+  release();
+  await publishes;
+  assert.deepEqual(early, []);
 });

@@ -127,7 +127,9 @@ impl Client {
         producer: &ProducerSequence,
         request: &SequencedRequest,
     ) -> Result<SequencedOutcome, Error> {
-        let (core, policy) = (&self.core, Policy::SEQUENCED);
+        let core = &self.core;
+        let publishes = matches!(request, SequencedRequest::Publish(_) | SequencedRequest::Transact(_));
+        let policy = Policy { publishes, ..Policy::SEQUENCED };
         let producer = || Some(producer.clone());
         let transact = |messages: &[PublishMessage]| {
             let messages = to_proto(messages);

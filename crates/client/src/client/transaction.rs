@@ -84,7 +84,7 @@ impl Client {
         producer.sequence += 1;
         let request = transaction.into_request(producer.clone());
         // Do not retry if a queue is full, because it can stay full for a long time.
-        let policy = Policy { wait_when_exhausted: false, ..Policy::WRITE };
+        let policy = Policy { wait_when_exhausted: false, publishes: !request.messages.is_empty(), ..Policy::WRITE };
         let results = self.core.call(policy, request).await.result?.results;
         holders.iter().for_each(|(link, lease)| link.forget(lease));
         // Reuse the producer only if the request succeeded. After a failure, the client cannot tell whether the server

@@ -17,6 +17,7 @@ use crate::connection::attempt_error::AttemptError;
 use crate::connection::backoff::Backoff;
 use crate::connection::dialer::Dialer;
 use crate::connection::directory::Directory;
+use crate::connection::fence::PublishFence;
 use crate::connection::pool::{Connection, Connections};
 use crate::connection::scope::Scope;
 use crate::types::error::{Error, is_broken_connection, is_transient};
@@ -35,6 +36,7 @@ pub(crate) struct Core {
     pub(crate) scope: Scope,
     pub(crate) directory: Arc<Directory>,
     pub(crate) connections: Arc<Connections>,
+    pub(crate) fence: Arc<PublishFence>,
     dialer: Dialer,
     /// The address of the gateway's client for which calls are made.
     pub(crate) forwarded_for: Option<SocketAddr>,
@@ -56,6 +58,8 @@ pub(crate) struct Policy {
     pub(crate) only_reads: bool,
     /// If `true`, the call is not idempotent and is never retried after an attempt that may have taken effect.
     pub(crate) only_once: bool,
+    /// Whether the call publishes messages, and so waits for the [`PublishFence`].
+    pub(crate) publishes: bool,
     /// The extra time that the server may need to respond. It extends both the attempt timeout and the retry deadline.
     pub(crate) server_wait: Duration,
     /// The time for which an attempt may continue after the retry deadline, while data is in transit.
@@ -72,6 +76,7 @@ impl Policy {
         wait_when_aborted: false,
         only_reads: false,
         only_once: false,
+        publishes: false,
         server_wait: Duration::ZERO,
         transfer_grace: Duration::ZERO,
     };
@@ -128,6 +133,7 @@ impl Core {
             options,
             directory,
             connections,
+            fence: Arc::default(),
             dialer,
             forwarded_for: None,
             queue_id: None,
@@ -162,6 +168,12 @@ impl Core {
         mut request: impl FnMut() -> Request<O>,
     ) -> Outcome<O::Response> {
         let deadline = Instant::now() + self.options.retry_deadline + policy.server_wait;
+        if policy.publishes
+            && let Err(error) = self.wait_for_fence(deadline).await
+        {
+            return Outcome { result: Err(error), repeated: false };
+        }
+
         let mut backoff = Backoff::default();
         let mut repeated = false;
         loop {
@@ -182,6 +194,17 @@ impl Core {
             }
             tokio::time::sleep(delay).await;
         }
+    }
+
+    /// Waits until the attempts that carry a cancelled call have ended. Fails if `deadline` comes first.
+    pub(crate) async fn wait_for_fence(&self, deadline: Instant) -> Result<(), Error> {
+        for mut attempt in self.fence.attempts() {
+            // Box the wait, so that it takes no memory in calls that never need it.
+            if Box::pin(tokio::time::timeout_at(deadline, attempt.changed())).await.is_err() {
+                return Err(self.deadline_error(false, "a cancelled recall or reschedule is still in flight".into()));
+            }
+        }
+        Ok(())
     }
 
     async fn attempt<O: Operation>(

@@ -94,6 +94,16 @@ export class Publisher {
   }
 
   async #send(entries: Entry[]): Promise<void> {
+    const { fence } = this.transport;
+    if (fence.isBlocking) {
+      try {
+        await fence.wait(entries.at(-1)?.deadline ?? 0);
+      } catch (error) {
+        for (const entry of entries) entry.reject(error);
+        return;
+      }
+    }
+
     const batch = entries.filter((entry) => entry.state !== "aborted");
     const deadline = batch.at(-1)?.deadline;
     if (deadline === undefined) return;

@@ -4,6 +4,7 @@ import { onAbort } from "../abort.js";
 import type { Config } from "../config.js";
 import { DwellError, NotFound, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable } from "../errors.js";
 import type { Connection, Method, UnaryMethod } from "./connection.js";
+import { PublishFence } from "./fence.js";
 import { Pool } from "./pool.js";
 import { retryDelay, TransientFailure, timeoutError } from "./status.js";
 
@@ -29,6 +30,8 @@ interface InvokeOptions extends CallOptions {
   waitMs?: number;
   /** The `performance.now()` value at which to stop retrying. */
   deadline?: number;
+  /** Whether the request can reach a resource limit after a part of it has been applied. */
+  appliesInParts?: boolean;
   /** Called when an attempt fails but may have taken effect. */
   onUncertain?(): void;
   /** Returns true once nobody waits for the result. Unlike `signal`, this lets the attempt in flight finish. */
@@ -40,6 +43,7 @@ const ATTEMPT_MIN_MS = 100;
 /** Calls with node selection, retries and deadlines. */
 export class Transport {
   readonly pool: Pool;
+  readonly fence = new PublishFence();
   #warnedAt = Number.NEGATIVE_INFINITY;
 
   constructor(readonly config: Config) {
@@ -122,7 +126,7 @@ export class Transport {
 
   async #retry<Response>(
     effect: Effect,
-    { signal, waitMs = 0, deadline, onUncertain, isAbandoned }: InvokeOptions,
+    { signal, waitMs = 0, deadline, appliesInParts, onUncertain, isAbandoned }: InvokeOptions,
     attempt: (connection: Connection, timeoutMs: number) => Promise<Response>,
   ): Promise<Response> {
     const startedAt = performance.now();
@@ -142,7 +146,8 @@ export class Transport {
           if (!maybeApplied || !(signal?.aborted || hidesEarlierAttempt(error, effect))) throw error;
           throw afterUncertainAttempt(error);
         }
-        if (error.kind === "unknown" && effect !== "read") {
+        const isUncertain = error.kind === "unknown" || (error.kind === "exhausted" && appliesInParts);
+        if (isUncertain && effect !== "read") {
           if (effect === "once") throw new OutcomeUnknown(`the call may have taken effect: ${error.message}`);
           maybeApplied = true;
           onUncertain?.();

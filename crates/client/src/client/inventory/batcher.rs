@@ -8,10 +8,11 @@ use dwell_proto::v1;
 use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::target::By;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::client::producers::{Producers, rejected_retry, rejects_sequence};
+use crate::connection::fence::PublishFence;
 use crate::connection::retry::{Core, Outcome, Policy};
 use crate::types::error::{Error, batch_results};
 
@@ -27,7 +28,39 @@ const NAMES_BYTES_MAX: usize = 400;
 pub(crate) struct MutationBatcher {
     slots: Arc<Semaphore>,
     /// The newest batch. Its channel is closed when it is sent.
-    open: Mutex<Option<mpsc::Sender<Call>>>,
+    open: Mutex<Option<OpenBatch>>,
+}
+
+/// The callers' end of a batch.
+#[derive(Debug)]
+struct OpenBatch {
+    calls: mpsc::Sender<Call>,
+    attempts: watch::Receiver<()>,
+}
+
+/// The sending task's end of a batch.
+struct Batch {
+    calls: mpsc::Receiver<Call>,
+    /// The channel that is notified before each attempt is built, and closed after the last one has ended.
+    attempts: watch::Sender<()>,
+}
+
+/// A caller's wait for its answer. Dropping it early withdraws the call, and makes publishes wait for the attempt in
+/// flight.
+struct Waiter<'a> {
+    answered: oneshot::Receiver<Answer>,
+    attempts: watch::Receiver<()>,
+    fence: &'a PublishFence,
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        if !self.answered.is_terminated() {
+            // Withdraw the call first, so that no attempt after the current one carries it.
+            self.answered.close();
+            self.fence.add(self.attempts.clone());
+        }
+    }
 }
 
 /// The answer to a batched call.
@@ -59,27 +92,35 @@ impl MutationBatcher {
     /// Adds a request to the next batch, and waits for its answer.
     pub(super) async fn submit(&self, core: &Arc<Core>, producers: &Arc<Producers>, request: Request) -> Answer {
         let (answer, answered) = oneshot::channel();
-        if let Some(calls) = self.add(Call { request, answer }) {
-            tokio::spawn(collect_and_send(core.clone(), producers.clone(), self.slots.clone(), calls));
+        let (attempts, new_batch) = self.add(Call { request, answer });
+        let mut waiter = Waiter { answered, attempts, fence: &core.fence };
+        if let Some(batch) = new_batch {
+            tokio::spawn(collect_and_send(core.clone(), producers.clone(), self.slots.clone(), batch));
         }
 
         let stopped = |_| Answer::Final(Err(Error::Unknown("the runtime that sent the request has shut down".into())));
-        answered.await.unwrap_or_else(stopped)
+        (&mut waiter.answered).await.unwrap_or_else(stopped)
     }
 
-    /// Adds a call to the open batch. If that is full or closed, returns a new batch, which the caller must send.
-    fn add(&self, call: Call) -> Option<mpsc::Receiver<Call>> {
+    /// Adds a call to the open batch, and returns the channel of its attempts. If that batch is full or closed, also
+    /// returns a new batch, which the caller must send.
+    fn add(&self, call: Call) -> (watch::Receiver<()>, Option<Batch>) {
         let mut open = self.open.lock();
         let call = match open.as_ref() {
-            Some(batch) => batch.try_send(call).err()?.into_inner(),
+            Some(batch) => match batch.calls.try_send(call) {
+                Ok(()) => return (batch.attempts.clone(), None),
+                Err(error) => error.into_inner(),
+            },
             None => call,
         };
 
         let (batch, calls) = mpsc::channel(BATCHED_MUTATIONS_MAX);
         let is_added = batch.try_send(call).is_ok();
         debug_assert!(is_added, "a new batch has room");
-        *open = Some(batch);
-        Some(calls)
+
+        let (attempts, watcher) = watch::channel(());
+        *open = Some(OpenBatch { calls: batch, attempts: watcher.clone() });
+        (watcher, Some(Batch { calls, attempts }))
     }
 }
 
@@ -112,12 +153,8 @@ pub(super) fn is_batchable(request: &Request) -> bool {
     queue.len() + id.len() <= NAMES_BYTES_MAX
 }
 
-async fn collect_and_send(
-    core: Arc<Core>,
-    producers: Arc<Producers>,
-    slots: Arc<Semaphore>,
-    mut open: mpsc::Receiver<Call>,
-) {
+async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, slots: Arc<Semaphore>, batch: Batch) {
+    let Batch { calls: mut open, attempts } = batch;
     let slot = timeout(WAIT_MAX, slots.acquire()).await;
 
     open.close();
@@ -130,7 +167,7 @@ async fn collect_and_send(
         return;
     }
 
-    let answers = send(&core, &producers, &calls).await;
+    let answers = send(&core, &producers, &calls, attempts).await;
     // Free the slot first, so that a caller's next call finds it.
     drop(slot);
     for (call, answer) in calls.into_iter().zip(answers) {
@@ -139,15 +176,16 @@ async fn collect_and_send(
 }
 
 /// Sends the calls with consecutive sequence numbers of one producer, and returns an answer for each.
-async fn send(core: &Core, producers: &Producers, calls: &[Call]) -> Vec<Answer> {
+async fn send(core: &Core, producers: &Producers, calls: &[Call], attempts: watch::Sender<()>) -> Vec<Answer> {
     let mut producer = producers.take(Instant::now());
     let request = || {
+        attempts.send_replace(());
         let numbers = (producer.sequence + 1..).map(|sequence| v1::ProducerSequence { sequence, ..producer.clone() });
         let mutations = calls.iter().zip(numbers).map(|(call, number)| call.numbered(number));
         tonic::Request::new(v1::MutateBatchRequest { mutations: mutations.collect() })
     };
     let Outcome { result, repeated } = core.call_with(Policy::WRITE, request).await;
-    let results = result.and_then(|response| batch_results(response, calls.len()));
+    let results = result.map_err(unknown_if_too_large).and_then(|response| batch_results(response, calls.len()));
     let results = results.unwrap_or_else(|error| vec![Err(error); calls.len()]);
 
     // If the last request has succeeded, all the numbers are used.
@@ -162,4 +200,12 @@ async fn send(core: &Core, producers: &Producers, calls: &[Call]) -> Vec<Answer>
         result => Answer::Final(result),
     };
     results.into_iter().map(answer).collect()
+}
+
+/// Replaces the error for a response that exceeds the size limit, because the server has applied the batch.
+fn unknown_if_too_large(error: Error) -> Error {
+    match error {
+        Error::Server { code: tonic::Code::OutOfRange, failure } => Error::Unknown(failure.message),
+        error => error,
+    }
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict
 from types import TracebackType
 from typing import Literal
@@ -83,10 +84,15 @@ class Transaction:
             leases[message.queue].append(message.lease)
         acks = [messages_pb2.QueueLeases(queue=queue, leases=of_queue) for queue, of_queue in leases.items()]
 
+        cluster = self._session.cluster
+        deadline = time.monotonic() + cluster.timeout_s
+        if self._messages:
+            await cluster.fence.wait(deadline)
+
         async def call(producer: messages_pb2.ProducerSequence) -> messages_pb2.TransactResponse:
             request = messages_pb2.TransactRequest(acks=acks, messages=self._messages, producer=producer)
             # Fail instead of retrying if a queue is full, because the queue may stay full for a long time.
-            return (await self._session.cluster.call(TRANSACT, request, Idempotency.IDEMPOTENT_CREATE)).response
+            return (await cluster.call(TRANSACT, request, Idempotency.IDEMPOTENT_CREATE, deadline=deadline)).response
 
         response = await self._session.producers.number(call)
         for message in self._acknowledged:

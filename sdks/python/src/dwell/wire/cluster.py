@@ -20,6 +20,7 @@ from dwell.v1.methods import ACK, EXPIRE_NOW, EXTEND, MUTATE_BATCH, NACK, PUBLIS
 from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
 from dwell.wire.failures import Failure, deadline_error, describe
+from dwell.wire.fence import PublishFence
 from dwell.wire.method import Method, Request, Response
 from dwell.wire.pool import ConnectionPool
 from dwell.wire.status import from_status
@@ -106,6 +107,7 @@ class Cluster:
         self.timeout_s = options.timeout_s
         self.directory = NodeDirectory(options.servers, options.follow_leader, options.accepts)
         self.connections = ConnectionPool(options, self.directory)
+        self.fence = PublishFence()
         self._warned_at = -_WARN_INTERVAL_S
 
     @property
@@ -126,6 +128,7 @@ class Cluster:
         extra_timeout_s: float = 0.0,
         deadline: float | None = None,
         first: tuple[Connection, grpc.RpcError] | None = None,
+        before_attempt: Callable[[], None] | None = None,
     ) -> CallResult[Response]:
         """Retries a call until it gets a response or reaches its deadline.
 
@@ -144,6 +147,8 @@ class Cluster:
                 if first:
                     tried, first = first, None
                     raise self.failed(*tried, wait_for_capacity=idempotency is not Idempotency.IDEMPOTENT_CREATE)
+                if before_attempt:
+                    before_attempt()
                 attempt_s = attempt_timeout_s(method, request, left_s)
                 return CallResult(await self._attempt(method, request, idempotency, attempt_s), repeated)
             except Unavailable:
@@ -162,7 +167,9 @@ class Cluster:
             except Failure as failure:
                 if failure.sent and idempotency is Idempotency.NOT_IDEMPOTENT:
                     raise OutcomeUnknown(str(failure)) from None
-                repeated = repeated or (failure.sent and idempotency is not Idempotency.READ_ONLY)
+                # A batch of mutations can reach a resource limit after some of them have been applied.
+                is_partial = failure.exhausted is not None and method.path == MUTATE_BATCH.path
+                repeated = repeated or is_partial or (failure.sent and idempotency is not Idempotency.READ_ONLY)
                 pause_s, now = backoff.next_s(failure.hint_s), time.monotonic()
                 if now + pause_s >= deadline:
                     raise deadline_error(failure, repeated, now - started) from None

@@ -26,12 +26,29 @@ _FIELDS = {RECALL.path: "recall", RESCHEDULE.path: "reschedule"}
 """The field of `BatchedMutation` for each method that can be batched."""
 
 
+class _Attempts:
+    """The successive attempts of one batch."""
+
+    def __init__(self) -> None:
+        self.current: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        """The future that is done once the current attempt has ended."""
+
+    def begin_next(self) -> None:
+        self.end()
+        self.current = asyncio.get_running_loop().create_future()
+
+    def end(self) -> None:
+        self.current.set_result(None)
+
+
 @dataclass(slots=True)
 class _Call:
     field: str
     request: Any
     """The request. Once the call is in a batch, this is the copy that each attempt sends."""
     response: asyncio.Future[inventory_pb2.MutationResponse]
+    attempts: _Attempts | None = None
+    """The attempts of the call's batch, once it is being sent."""
 
 
 class Mutator:
@@ -45,12 +62,17 @@ class Mutator:
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
+    @property
+    def is_idle(self) -> bool:
+        """True if no call is waiting or in flight. Thread-safe."""
+        # A call is counted as in flight before it leaves the list, so read the list first.
+        return not self._waiting and not self._in_flight
+
     async def mutate(
         self, method: Method[Any, inventory_pb2.MutationResponse], request: Any
     ) -> inventory_pb2.MutationResponse:
         """Gives a request a producer sequence number, sends it, and returns its own response."""
-        is_idle = not self._in_flight and not self._waiting
-        if is_idle or method.path not in _FIELDS or not _is_batchable(request.target):
+        if self.is_idle or method.path not in _FIELDS or not _is_batchable(request.target):
             return await self._send_alone(method, request)
 
         loop = asyncio.get_running_loop()
@@ -63,6 +85,8 @@ class Mutator:
         except asyncio.CancelledError:
             # Withdraw the request, or a retry of its batch could change a message that the caller publishes next.
             call.request.ClearField("target")
+            if call.attempts:
+                self._cluster.fence.add(call.attempts.current)
             raise
 
     async def _send_alone(
@@ -86,17 +110,19 @@ class Mutator:
             self._timer.cancel()
             self._timer = None
         calls = [call for call in self._waiting if not call.response.done()]
+        starts = range(0, len(calls), _BATCH_CALLS_MAX)
+        self._in_flight += len(starts)
         self._waiting.clear()
 
-        for start in range(0, len(calls), _BATCH_CALLS_MAX):
-            self._in_flight += 1
+        for start in starts:
             task = asyncio.create_task(self._answer(calls[start : start + _BATCH_CALLS_MAX]))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
     async def _answer(self, calls: list[_Call]) -> None:
+        attempts = _Attempts()
         try:
-            for call, result in zip(calls, await self._send_batch(calls), strict=True):
+            for call, result in zip(calls, await self._send_batch(calls, attempts), strict=True):
                 if call.response.done():
                     continue
                 if result.HasField("response"):
@@ -108,20 +134,23 @@ class Mutator:
                 if not call.response.done():
                     call.response.set_exception(error)
         finally:
+            attempts.end()
             # Calls are left without a response only if this task was cancelled or has failed.
             for call in calls:
                 call.response.cancel()
             self._finish_request()
 
-    async def _send_batch(self, calls: list[_Call]) -> list[inventory_pb2.BatchedResult]:
+    async def _send_batch(self, calls: list[_Call], attempts: _Attempts) -> list[inventory_pb2.BatchedResult]:
         with self._producers.next() as producer:
             batch = inventory_pb2.MutateBatchRequest()
             for sequence, call in enumerate(calls, producer.sequence):
                 producer.sequence = sequence
                 call.request.producer.CopyFrom(producer)
                 call.request = getattr(batch.mutations.add(**{call.field: call.request}), call.field)
+                call.attempts = attempts
 
-            results = (await self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT)).response.results
+            sent = self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT, before_attempt=attempts.begin_next)
+            results = (await sent).response.results
             # Unless the last request has succeeded, some numbers may be unused.
             if not results[-1].HasField("response"):
                 producer.sequence = 0

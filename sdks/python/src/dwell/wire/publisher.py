@@ -103,11 +103,26 @@ class Publisher:
         lane = self._lanes[destination]
         try:
             while batch := _next_batch(lane, self._batch_limit(destination[0])):
-                await self._store(batch)
+                if batch := await self._pass_fence(batch):
+                    await self._store(batch)
         finally:
             del self._lanes[destination]
             for waiting in lane:
                 waiting.stored.cancel()
+
+    async def _pass_fence(self, batch: list[_PendingMessage]) -> list[_PendingMessage]:
+        """Waits for the fence, and returns the messages that are still to be sent."""
+        try:
+            await self._cluster.fence.wait(batch[-1].deadline)
+        except Unavailable as error:
+            for waiting in batch:
+                if not waiting.stored.done():
+                    waiting.stored.set_exception(error)
+        except BaseException:
+            for waiting in batch:
+                waiting.stored.cancel()
+            raise
+        return [waiting for waiting in batch if not waiting.stored.done()]
 
     def _batch_limit(self, exchange: str) -> int:
         messages, until = self._batch_limits.get(exchange, (0, 0.0))
