@@ -23,7 +23,7 @@ const CHECKED_RECALL_SHARE: f64 = 0.1;
 /// The time between such a recall and the order's due time.
 const CHECKED_RECALL_LEAD: Duration = Duration::from_secs(1);
 
-/// What the clients observed between two samples.
+/// The clients' counts and latencies between two samples.
 #[derive(Debug, Serialize)]
 pub struct Observed {
     /// The number of orders that were started.

@@ -151,7 +151,7 @@ impl fmt::Debug for EndpointCredentials {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum PushFormat {
-    /// The same as `Envelope`.
+    /// No format, which is treated as `Envelope`.
     Unspecified = 0,
     /// The message's body.
     Raw = 1,

@@ -65,7 +65,7 @@ pub(crate) struct IdPage {
     pub bytes_read: u64,
 }
 
-/// What a request knows about where its messages are stored. It stays valid while the request changes them.
+/// Hints about where a request's messages are stored. They stay valid while the request changes those messages.
 #[derive(Default)]
 pub(crate) struct Hints {
     /// The holding queues to search, from [`Contents::holding_queues`].

@@ -93,7 +93,8 @@ impl TableCounts {
 /// aggregated table properties. Assumes that deleted rows are as large as the others.
 pub(super) fn live_bytes(table_bytes: u64, properties: &str) -> Option<u64> {
     let count = |name: &str| properties.split("; ").find_map(|it| it.strip_prefix(name)?.parse::<u128>().ok());
-    let (entries, tombstones) = (count("# entries=")?, count("# deletions=")?);
+    let entries = count("# entries=")?;
+    let tombstones = count("# deletions=")?;
     let rows = entries.checked_sub(tombstones)?;
     u64::try_from((u128::from(table_bytes) * rows.saturating_sub(tombstones)).checked_div(rows)?).ok()
 }

@@ -110,7 +110,8 @@ impl<'w, Writes: Iterator<Item = (&'w RowKey, &'w Pending)>> Scan<'_, Writes> {
 
     /// Reads rows until the first long run of deleted ones has been crossed. Returns the key at which to continue.
     fn read_dense(&mut self, from: &RowKey, to: &RowKey) -> Result<RowKey, rocksdb::Error> {
-        let (layers, table) = (self.layers, self.table);
+        let layers = self.layers;
+        let table = self.table;
         let mut merge = Merge::new(layers.database().dense_rows(table, from, to, true), layers.range(table, from, to));
         let mut last_key = None;
         let mut deletions = 0;
@@ -139,7 +140,8 @@ impl<'w, Writes: Iterator<Item = (&'w RowKey, &'w Pending)>> Scan<'_, Writes> {
     /// Reads up to the next row in the database, however many deleted rows precede it, and records that range for later
     /// scans. Returns the end of the range.
     fn read_sparse(&mut self, start: RowKey, to: &RowKey) -> Result<RowKey, rocksdb::Error> {
-        let (layers, table) = (self.layers, self.table);
+        let layers = self.layers;
+        let table = self.table;
         let mut merge = Merge::new(layers.database().rows(table, &start, to), layers.range(table, &start, to));
         let mut keys = Vec::new();
 

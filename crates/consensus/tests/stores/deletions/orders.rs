@@ -53,7 +53,8 @@ impl Shop {
             self.replica.now_ms += BATCH;
             self.publish_batch();
 
-            let (pending, random) = (&mut self.pending, &mut self.random);
+            let pending = &mut self.pending;
+            let random = &mut self.random;
             let recalled = (0..BATCH).map(|_| pending.swap_remove(random.below(pending.len() as u64) as usize));
             self.replica.recall(QUEUE, recalled.map(message_id));
         }
