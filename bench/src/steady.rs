@@ -32,6 +32,8 @@ use crate::workloads::parse_count;
 const FILE_NAME: &str = "steady.jsonl";
 /// The number of scrub intervals in a run. With the default interval, only the empty nodes would be scrubbed.
 const SCRUBS: u32 = 4;
+/// The number of the archive's retention periods in a run. With the default period, nothing would expire.
+const RETENTION_PERIODS: u32 = 2;
 /// The longest wait for the compactions that follow the fill, in seconds. The scrubber can keep the nodes busy.
 const SETTLE_SECONDS_MAX: u64 = 120;
 
@@ -112,10 +114,11 @@ async fn start_filled(
     archive: &Path,
     backlog: &Backlog,
 ) -> anyhow::Result<Fixture> {
-    let scrub_interval = Duration::from_secs(arguments.seconds) / SCRUBS;
+    let duration = Duration::from_secs(arguments.seconds);
     let mut environment = vec![
         ("DWELL_ARCHIVE_URL", archive.display().to_string()),
-        ("DWELL_SCRUB_INTERVAL_MS", scrub_interval.as_millis().to_string()),
+        ("DWELL_ARCHIVE_RETENTION_MS", (duration / RETENTION_PERIODS).as_millis().to_string()),
+        ("DWELL_SCRUB_INTERVAL_MS", (duration / SCRUBS).as_millis().to_string()),
     ];
     environment.extend(arguments.settings.environment());
     let fixture = Fixture::start_with(dwell, NODES, Leaders::Balanced, &environment).await?;
