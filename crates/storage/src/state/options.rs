@@ -17,6 +17,12 @@ use crate::corruption::CorruptionSignal;
 /// default of 1 MiB, 1,000 nearly empty Raft groups would use 3 GiB.
 const MEMTABLE_BLOCK_BYTES: usize = 32 << 10;
 
+/// The number of block cache shards that is enough to limit contention between threads.
+const CACHE_SHARDS_MAX: usize = 16;
+/// The minimum capacity of a shard. Memtables reserve their memory in pieces of 256 KiB, each in an arbitrary shard. A
+/// few pieces would fill a small shard, which would then evict every block as soon as it has been read.
+const CACHE_SHARD_BYTES_MIN: usize = 8 << 20;
+
 /// The minimum number of base levels that should fit on the disk. See [`StateOptions::on_disk`].
 const BASE_LEVELS_PER_DISK: u64 = 32;
 /// The minimum size of the base level. Level 0 is larger than this in any case, because commits are written in batches.
@@ -72,6 +78,10 @@ impl StateOptions {
     pub fn on_disk(self, disk_bytes: u64) -> Self {
         let fitting = (disk_bytes / BASE_LEVELS_PER_DISK).max(BASE_LEVEL_BYTES_MIN);
         Self { base_level_bytes: self.base_level_bytes.min(fitting), ..self }
+    }
+
+    fn cache_shards(&self) -> usize {
+        (self.memory_bytes / CACHE_SHARD_BYTES_MIN).clamp(1, CACHE_SHARDS_MAX)
     }
 
     fn table_file_bytes(&self) -> u64 {
@@ -130,9 +140,7 @@ impl StateResources {
     pub fn new(options: StateOptions) -> Result<StateResources, rocksdb::Error> {
         let mut cache_options = LruCacheOptions::default();
         cache_options.set_capacity(options.memory_bytes);
-        // Use 16 shards. This is enough to limit contention between threads, while each shard can still hold the blocks
-        // of a large message.
-        cache_options.set_num_shard_bits(4);
+        cache_options.set_num_shard_bits(options.cache_shards().ilog2() as i32);
         let cache = Cache::new_lru_cache_opts(&cache_options);
         // Memtables count against the block cache capacity, so total memory use stays bounded. When the limit is
         // reached, memtables are flushed early but writes are not stalled. A write stall would block all Raft groups

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use dwell_machine::{Store as _, StoreRead, Table};
-use dwell_storage::state::{CacheMiss, StateStore, count_file_reads};
+use dwell_storage::state::{CacheMiss, StateOptions, StateResources, StateStore, count_file_reads};
 
 use crate::support::open;
 
@@ -54,6 +54,38 @@ fn a_loader_does_not_keep_its_store_open() {
 
     loader.load(&missed[0]);
     assert_eq!(read(&open(directory.path())), [true, true]);
+}
+
+#[test]
+fn a_small_cache_keeps_loaded_blocks_beside_full_memtables() {
+    const MEMORY_BYTES: usize = 12 << 20;
+    const BLOCK_BYTES: usize = 8 << 10;
+    let directory = tempfile::tempdir().unwrap();
+    let resources = StateResources::new(StateOptions { memory_bytes: MEMORY_BYTES, ..Default::default() }).unwrap();
+    let mut store = StateStore::open(directory.path(), &resources).unwrap();
+    let write_block = |store: &mut StateStore, number: usize| {
+        store.put(Table::Groups, &number.to_be_bytes(), Bytes::from_static(&[0; BLOCK_BYTES]));
+        store.commit(b"applied").unwrap();
+        while store.is_writing() {
+            std::thread::yield_now();
+        }
+    };
+
+    // The flushed blocks and the memtables each take a third of the memory.
+    let flushed = 0..MEMORY_BYTES / 3 / BLOCK_BYTES;
+    flushed.clone().for_each(|number| write_block(&mut store, number));
+    store.flush().unwrap();
+    for number in (flushed.end..).take_while(|_| resources.memory().memtable_bytes < MEMORY_BYTES / 3) {
+        write_block(&mut store, number);
+    }
+
+    let read_flushed = || {
+        for number in flushed.clone() {
+            assert!(store.get(Table::Groups, &number.to_be_bytes()).unwrap().is_some());
+        }
+    };
+    assert!(count_file_reads(read_flushed).1 >= flushed.end as u64);
+    assert_eq!(count_file_reads(read_flushed).1, 0);
 }
 
 /// Returns the number of bytes that this thread has read from files.
