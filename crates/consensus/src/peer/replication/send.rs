@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dwell_machine::limits::NAMESPACES_MAX;
 use dwell_proto::peer as wire;
 use dwell_proto::peer::append_request::Part;
 use futures::{Stream, StreamExt, stream};
@@ -21,7 +22,7 @@ use super::coalesce;
 use crate::peer::client::{PeerClient, invalid_response, unreachable};
 use crate::peer::convert::{append_entries_to_wire, append_result_from_wire, log_id_to_wire};
 use crate::peer::leader_progress::LeaderProgress;
-use crate::peer::links::PeerLink;
+use crate::peer::links::{CONNECTION_WINDOW_BYTES, PeerLink};
 use crate::types::TypeConfig;
 
 /// The timeout for opening a stream, which includes connecting and waiting for the follower to read the routing header.
@@ -31,6 +32,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of requests in flight to a follower. It is enough to keep the pipeline full during a network
 /// round trip and an fsync.
 const REQUESTS_IN_FLIGHT_MAX: u32 = 64;
+
+// h2 closes a connection that holds more than one small unread frame per 512 bytes of its window. The responses of all
+// groups must fit: one group per namespace, and the system group.
+const _: () = assert!((NAMESPACES_MAX as u32 + 1) * REQUESTS_IN_FLIGHT_MAX <= CONNECTION_WINDOW_BYTES / 512);
 
 /// The maximum total size of the entries in flight to a follower, in KiB. This bounds the memory that the leader uses
 /// for a slow follower. A follower that keeps up never reaches the limit.
