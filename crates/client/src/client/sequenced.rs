@@ -208,7 +208,7 @@ impl Pipeline {
         let (client, mut previous_used) = (self.client.clone(), self.last_used.replace(used));
         let send = async move {
             let mut result = client.send_numbered(&producer, &request).await;
-            // The server holds an early request only briefly, so it can overtake one that is being retried.
+            // The server waits only briefly for an absent request, so a later one can overtake its retry.
             while result.as_ref().is_err_and(|error| error.reason() == Some(ErrorReason::SequenceGap)) {
                 let Some(mut previous) = previous_used.take() else { break };
                 let reported = tokio::time::timeout(GAP_RETRY, &mut previous).await;
