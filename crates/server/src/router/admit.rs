@@ -122,8 +122,12 @@ impl Router {
         if call.needs_leader() && !target.leadership.borrow().is_local {
             target.local = None;
         }
-        let permit =
-            Permit { login: login.map(Arc::new), catalog: catalog.map(Arc::new), changes_users: call.changes_users() };
+        let permit = Permit {
+            login: login.map(Arc::new),
+            catalog: catalog.map(Arc::new),
+            changes_users: call.changes_users(),
+            is_long_lived: call.is_stream() || call.returns_leases(),
+        };
         Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot })
     }
 
@@ -144,7 +148,7 @@ impl Router {
     /// Routes a call that another node has authenticated and forwarded.
     pub async fn admit_forwarded(&self, mut call: Call) -> Result<Admitted, Status> {
         let (target, catalog) = self.targets.resolve_forwarded(&mut call).await?;
-        let permit = Permit { login: None, catalog: catalog.map(Arc::new), changes_users: false };
+        let permit = Permit { login: None, catalog: catalog.map(Arc::new), changes_users: false, is_long_lived: false };
         Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot: None })
     }
 

@@ -9,7 +9,7 @@ use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::types::GroupId;
 use futures::future::OptionFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::auth::Login;
 use crate::broker::error::RequestError;
@@ -24,6 +24,8 @@ pub struct Permit {
     /// Whether to send the response without revalidating the caller's credentials. This ensures that users who modify
     /// their own account still receive the result.
     pub(super) changes_users: bool,
+    /// Whether the call is a stream or a long poll, which revoked credentials end with `UNAUTHENTICATED`.
+    pub(super) is_long_lived: bool,
 }
 
 impl Permit {
@@ -37,9 +39,18 @@ impl Permit {
     pub async fn guard<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         tokio::select! {
             biased;
-            status = self.for_responses().revoked() => Err(status),
+            status = self.for_responses().revoked() => Err(self.interruption(status)),
             result = call => result,
         }
+    }
+
+    /// Returns the error for a call that is aborted with `status`. Its command may already have been proposed, so the
+    /// error must not imply that it had no effect. A retry learns of the revocation.
+    fn interruption(&self, status: Status) -> Status {
+        if status.code() == Code::Unauthenticated && !self.is_long_lived {
+            return unavailable(format!("the call was interrupted: {}", status.message()));
+        }
+        status
     }
 
     /// Terminates the `responses` stream with an error as soon as the permit is revoked, even if the stream is idle.

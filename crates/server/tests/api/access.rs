@@ -632,6 +632,37 @@ async fn open_streams_end_when_their_user_is_changed_or_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_a_revocation_interrupts_has_an_unknown_outcome() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_cluster, address) = nodes(directory.path()).await;
+    let root = Caller::new(address, "root");
+
+    // Try again if the removal overtakes the call.
+    for user in ["ada", "bob", "cat", "dan", "eve"] {
+        add_user(&root, user, false, ["", "", ""]).await;
+        let caller = Caller::new(address, user);
+        let unfinished = async {
+            let mut grpc = tonic::client::Grpc::new(channel_from(caller.source, address));
+            grpc.ready().await.unwrap();
+            let request = caller.request(futures::stream::pending::<Vec<u8>>());
+            grpc.streaming(request, PathAndQuery::from_static("/dwell.v1.Inventory/Recall"), Raw).await.unwrap_err()
+        };
+        let removal = async {
+            caller.call("/dwell.v1.Cluster/GetClusterStatus", Vec::new()).await.unwrap();
+            let remove = v1::RemoveUserRequest { user: user.into() };
+            root.call("/dwell.v1.Users/RemoveUser", remove.encode_to_vec()).await.unwrap();
+        };
+
+        let (status, ()) = tokio::join!(unfinished, removal);
+        if status.message().contains("credentials revoked") {
+            assert_eq!(status.code(), Code::Unavailable);
+            return;
+        }
+    }
+    panic!("no call was interrupted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn users_are_listed_without_passwords_and_the_last_administrator_cannot_be_removed() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes(directory.path()).await;
