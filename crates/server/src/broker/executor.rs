@@ -20,7 +20,9 @@ use crate::namespaces::completeness::{self, Incomplete};
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::status::{failure_of, unavailable};
 
-/// The maximum time to wait for a command to be applied.
+/// The maximum time to wait for the disk before a command is proposed.
+const PREFETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum time to wait for a proposed command to be applied.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle for proposing commands and reading state.
@@ -30,6 +32,7 @@ pub struct Executor {
     in_flight: PerUserLimits,
     replica_health: ReplicaHealth,
     producer_order: ProducerOrder,
+    prefetch_timeout: Duration,
 }
 
 impl Executor {
@@ -39,6 +42,7 @@ impl Executor {
             in_flight: resources.in_flight.clone(),
             replica_health: resources.replica_health.clone(),
             producer_order: resources.producer_order.clone(),
+            prefetch_timeout: PREFETCH_TIMEOUT,
         }
     }
 
@@ -130,8 +134,9 @@ impl Executor {
             // Box this future, so that it does not enlarge that of every other command.
             return Box::pin(self.commit_in_order(command, id, sequence)).await;
         }
+
+        self.before_proposal(self.group.reads().prefetch(fairness_key(), &[&command])).await?;
         self.in_tenure(async {
-            self.group.reads().prefetch(fairness_key(), &[&command]).await;
             self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await.wait().await
         })
         .await
@@ -144,10 +149,15 @@ impl Executor {
         if call.proposed() == 0 {
             call.advance(self.producer(Consistency::Stale, id.clone()).await?.map_or(0, |it| it.last_sequence));
         }
-        let proposal = async {
+
+        let preparation = async {
             // Prefetch before waiting for the predecessor, so that the producer's calls read concurrently.
             self.group.reads().prefetch(fairness_key(), &[&command]).await;
-            let is_next = call.wait().await;
+            call.wait().await
+        };
+        let is_next = self.before_proposal(preparation).await?;
+
+        let proposal = async {
             let pending = self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await;
             if is_next {
                 call.advance(sequence);
@@ -169,9 +179,8 @@ impl Executor {
     /// # Errors
     /// Fails as described in [`Self::in_tenure`]. The commands without a reply may then still be applied.
     pub async fn commit_all(&self, commands: Vec<Command>, replies: &mut Vec<Reply>) -> Result<(), RequestError> {
+        self.before_proposal(self.group.reads().prefetch(fairness_key(), &Vec::from_iter(&commands))).await?;
         self.while_leader(async {
-            self.group.reads().prefetch(fairness_key(), &Vec::from_iter(&commands)).await;
-
             let mut submitted = Vec::with_capacity(commands.len());
             for command in commands {
                 submitted.push(self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await);
@@ -190,6 +199,28 @@ impl Executor {
     /// Returns the state of the producer with this scoped ID, if it is known.
     pub async fn producer(&self, consistency: Consistency, id: String) -> Result<Option<ProducerView>, RequestError> {
         Ok(self.group.reads().read_rows(consistency, move |machine, store| machine.producer(store, &id)).await??)
+    }
+
+    /// Waits for the prefetching that precedes a proposal.
+    ///
+    /// # Errors
+    /// Fails if this node loses leadership or [`PREFETCH_TIMEOUT`] elapses. Nothing has been proposed in either case.
+    async fn before_proposal<T>(&self, preparation: impl Future<Output = T>) -> Result<T, RequestError> {
+        // Most commands prefetch nothing, so this future is rarely started.
+        let deposed = async { Tenure::current(&self.group.leadership).ended().await };
+        tokio::select! {
+            biased;
+            value = preparation => Ok(value),
+            () = deposed => Err(ProposeError::NotLeader.into()),
+            () = tokio::time::sleep(self.prefetch_timeout) => {
+                let message = format!(
+                    "the leader could not read the request's messages from disk within {:?}, and did not apply it; \
+                     make fewer calls at once, or retry with backoff",
+                    self.prefetch_timeout
+                );
+                Err(unavailable(message).into())
+            }
+        }
     }
 
     /// Waits for a proposal's reply.

@@ -90,6 +90,21 @@ async fn the_retry_of_a_full_batch_completes_the_part_that_was_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_attempt_that_arrives_after_its_retry_or_withdrawal_has_no_effect() {
+    let (_cluster, mut client) = client_with_queue(v1::QueueSettings::default()).await;
+    let withdrawn = Request::Recall(v1::RecallRequest { target: None, producer: Some(numbered(2)) });
+    let retry = batch_of([recall("q", "a", numbered(1)), withdrawn]);
+    assert_eq!(send(&mut client, retry).await, [Ok(Unknown), Err(ErrorReason::InvalidField)]);
+    client.publish(vec![order("a"), order("b")]).await.unwrap();
+
+    let delayed = batch_of([recall("q", "a", numbered(1)), recall("q", "b", numbered(2))]);
+    assert_eq!(send(&mut client, delayed).await, [Ok(Unknown), Err(ErrorReason::SequenceReused)]);
+    let alone = v1::RecallRequest { target: target("q", "b"), producer: Some(numbered(2)) };
+    client.inventory.recall(alone).await.unwrap_err();
+    assert_eq!(client.describe("q").await.counts.unwrap().scheduled, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_denied_request_does_not_stop_its_batch_and_creates_no_producer() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes_with(None, directory.path()).await;
@@ -109,4 +124,16 @@ async fn a_denied_request_does_not_stop_its_batch_and_creates_no_producer() {
     let mixed = batch_of([recall("secret", "a", numbered(1)), recall("q", "a", numbered(2))]);
     let response = v1::MutateBatchResponse::decode(team.call(path, mixed.encode_to_vec()).await.unwrap()).unwrap();
     assert_eq!(outcomes(response), [Err(ErrorReason::PermissionDenied), Ok(Unknown)]);
+
+    // Withdrawing a request needs the permission to change something.
+    add_user_with(&root, "guest", false, v1::Permission::default()).await;
+    let withdrawal = |sequence| {
+        let request = v1::RecallRequest { target: None, producer: Some(numbered(sequence)) };
+        batch_of([Request::Recall(request)]).encode_to_vec()
+    };
+    for (user, sequence, next) in [(team, 3, 4), (Caller::new(address, "guest"), 1, 1)] {
+        user.call(path, withdrawal(sequence)).await.unwrap_err();
+        let producer = user.call("/dwell.v1.Messages/GetProducer", request.encode_to_vec()).await.unwrap();
+        assert_eq!(v1::GetProducerResponse::decode(producer).unwrap().next_sequence, next);
+    }
 }

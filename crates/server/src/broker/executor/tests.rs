@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
 use dwell_consensus::proposer::FairnessKey;
-use dwell_machine::{Command, ProducerSequence, Publish, PublishMessage, Reply};
+use dwell_machine::{Command, MutateById, ProducerSequence, Publish, PublishMessage, Reply};
 use dwell_proto::{metadata, v1};
 use futures::FutureExt as _;
 use futures::future::try_join_all;
@@ -95,6 +95,51 @@ async fn a_batch_of_mutations_does_not_start_while_too_many_are_unfinished() {
     drop(unfinished);
     assert_eq!(send().await.unwrap().results.len(), 256);
     fixture.executor.group().stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_of_mutations_builds_a_large_response_only_if_it_has_the_memory() {
+    let fixture = Fixture::start().await;
+    let inventory = InventoryHandler::new(fixture.server.resources());
+    let recall = |sequences: Vec<u64>| {
+        let by = Some(v1::target::By::Sequences(v1::Sequences { sequences }));
+        let target = Some(v1::Target { queue: "q".into(), by, ..Default::default() });
+        let request = Some(v1::batched_mutation::Request::Recall(v1::RecallRequest { target, producer: None }));
+        let batch = v1::MutateBatchRequest { mutations: vec![v1::BatchedMutation { request }] };
+        inventory.mutate_batch(&fixture.call, batch)
+    };
+
+    let memory = fixture.executor.in_flight.reserve_response(fixture.call.principal.clone(), usize::MAX).unwrap();
+    recall(vec![1]).await.unwrap();
+    let refusal = tonic::Status::from(recall((1..=1000).collect()).await.unwrap_err());
+    assert_eq!(v1::Failure::from(&refusal).reason(), v1::ErrorReason::Overloaded);
+
+    drop(memory);
+    recall((1..=1000).collect()).await.unwrap();
+    fixture.executor.group().stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeout_during_a_prefetch_names_the_disk() {
+    let mut fixture = Fixture::start().await;
+    fixture.executor.prefetch_timeout = Duration::from_millis(1);
+    let group = fixture.executor.group();
+    // Probes wait behind this read.
+    let (resume, resumed) = std::sync::mpsc::channel::<()>();
+    let mut stalled = Box::pin(group.reads().read_rows(Consistency::Stale, move |_, _| resumed.recv().is_ok()));
+    assert!((&mut stalled).now_or_never().is_none());
+
+    let command = Command::MutateById(MutateById { queue: "q".into(), message_id: "a".into(), ..Default::default() });
+    let alone = fixture.executor.commit(command.clone()).await.unwrap_err();
+    let batched = fixture.executor.commit_all(vec![command], &mut Vec::new()).await.unwrap_err();
+    for status in [alone, batched].map(tonic::Status::from) {
+        assert_eq!(status.code(), tonic::Code::Unavailable);
+        assert!(status.message().contains("from disk"), "{status}");
+    }
+
+    resume.send(()).unwrap();
+    assert!(stalled.await.unwrap());
+    group.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

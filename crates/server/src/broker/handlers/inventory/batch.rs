@@ -14,8 +14,9 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::InventoryHandler;
-use crate::admission::principal::fairness_key;
+use crate::admission::principal::{Principal, fairness_key};
 use crate::audit::{CallAudit, Class};
+use crate::auth::Requirement;
 use crate::auth::requirements::PermissionRule;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::error::{Invalid, RequestError};
@@ -39,6 +40,14 @@ struct Item {
     /// The request's command. For a rejected request, it only skips the sequence number.
     command: Option<Command>,
     is_durable: bool,
+    /// Whether the client has cleared the target, so that the request only skips its number.
+    is_withdrawn: bool,
+}
+
+impl Item {
+    fn is_rejected(&self) -> bool {
+        self.queue.is_err() && !self.is_withdrawn
+    }
 }
 
 impl InventoryHandler {
@@ -52,17 +61,20 @@ impl InventoryHandler {
         let share = self.admit_batch(request.mutations.len()).await?;
         let mut items: Vec<Item> = request.mutations.into_iter().map(|mutation| self.item(call, mutation)).collect();
 
-        // Numbers are skipped only for the sake of later requests. A user without permissions thus proposes nothing.
-        for item in items.iter_mut().rev().take_while(|item| item.queue.is_err()) {
+        // A rejected request's number is skipped only for the sake of later requests. A user without permissions thus
+        // proposes nothing.
+        for item in items.iter_mut().rev().take_while(|item| item.is_rejected()) {
             item.command = None;
         }
         let has_command: Vec<bool> = items.iter().map(|item| item.command.is_some()).collect();
         let mut commands: Vec<Command> = items.iter_mut().filter_map(|item| item.command.take()).collect();
         mark_pipelined(&mut commands);
 
-        let rejected = items.iter().filter(|item| item.queue.is_err()).count();
+        let rejected = items.iter().filter(|item| item.is_rejected()).count();
         let mut replies = Vec::with_capacity(commands.len());
         let interruption = self.executor.commit_all(commands, &mut replies).await.err().map(Status::from);
+        let memory = self.reserve_results(call, &items, &replies);
+        let failure = interruption.clone().or_else(|| memory.as_ref().err().cloned());
         drop(share);
 
         let mut replies = replies.into_iter();
@@ -70,11 +82,34 @@ impl InventoryHandler {
         for (item, has_command) in items.into_iter().zip(has_command) {
             let reply = if has_command { replies.next() } else { None };
             let reply = reply.ok_or_else(|| interruption.clone().map_or(RequestError::UnexpectedReply, Into::into));
-            results.push(self.conclude(item, reply));
+            let result = self.conclude(item, reply);
+            if failure.is_none() {
+                results.push(result);
+            }
         }
 
         self.pace_rejections(call, rejected).await;
-        interruption.map_or(Ok(v1::MutateBatchResponse { results }), |status| Err(status.into()))
+        failure.map_or(Ok(v1::MutateBatchResponse { results }), |status| Err(status.into()))
+    }
+
+    /// Reserves memory for building a response that is much larger than its request. One message ID can have a
+    /// thousand results, and each repeats the names of its namespace and queue.
+    fn reserve_results(
+        &self,
+        call: &CallContext,
+        items: &[Item],
+        replies: &[Reply],
+    ) -> Result<Option<Share<Principal>>, Status> {
+        let queue_bytes = items.iter().flat_map(|item| &item.queue).map(String::len).max().unwrap_or(0);
+        let result_bytes = size_of::<v1::MutationResult>() + self.namespace.name().len() + queue_bytes;
+
+        let mut bytes = 0;
+        for reply in replies {
+            let Reply::Mutated { outcomes, held, .. } = reply else { continue };
+            let holder_bytes = held.iter().map(|holder| holder.holding_queue.len()).max().unwrap_or(0);
+            bytes += outcomes.len().saturating_sub(1) * (result_bytes + holder_bytes);
+        }
+        (bytes > 0).then(|| self.in_flight.reserve_response(call.principal.clone(), bytes)).transpose()
     }
 
     /// Waits until a batch of `count` requests may be executed. A user's batches are admitted in order.
@@ -88,6 +123,10 @@ impl InventoryHandler {
     }
 
     fn item(&self, call: &CallContext, mutation: v1::BatchedMutation) -> Item {
+        if let Some(item) = withdrawn(call, &mutation) {
+            return item;
+        }
+
         let (audit, verdict, target, producer, mutation) = match mutation.request {
             Some(Request::Recall(request)) => {
                 let (audit, verdict) = authorize(call, &request);
@@ -112,10 +151,12 @@ impl InventoryHandler {
             Ok((named.queue.clone(), command_for(call, named, producer.clone()?, mutation)?))
         };
         match prepare() {
-            Ok((queue, command)) => Item { audit, queue: Ok(queue), command: Some(command), is_durable },
+            Ok((queue, command)) => {
+                Item { audit, queue: Ok(queue), command: Some(command), is_durable, is_withdrawn: false }
+            }
             Err(error) => {
                 let command = producer.ok().flatten().and_then(|producer| skip(call, producer));
-                Item { audit, queue: Err(error.into()), command, is_durable }
+                Item { audit, queue: Err(error.into()), command, is_durable, is_withdrawn: false }
             }
         }
     }
@@ -146,6 +187,27 @@ impl InventoryHandler {
         };
         v1::BatchedResult { outcome: Some(outcome) }
     }
+}
+
+/// Returns the item for a request that its client has withdrawn. Skipping its number keeps an earlier attempt from
+/// taking effect later, and needs the same permission as an empty transaction.
+fn withdrawn(call: &CallContext, mutation: &v1::BatchedMutation) -> Option<Item> {
+    let (Request::Recall(v1::RecallRequest { target, producer })
+    | Request::Reschedule(v1::RescheduleRequest { target, producer, .. })) = mutation.request.as_ref()?;
+    if target.is_some() || !call.caller.meets(&Requirement::AnyChange) {
+        return None;
+    }
+
+    let producer = validate::producer(producer.clone()).ok().flatten()?;
+    let command = skip(call, producer)?;
+    let invalid = Invalid { field: "target".into(), problem: "is not set, so the request was skipped".into() };
+    Some(Item {
+        audit: CallAudit::default(),
+        queue: Err(RequestError::from(invalid).into()),
+        command: Some(command),
+        is_durable: false,
+        is_withdrawn: true,
+    })
 }
 
 /// Authorizes a request, and starts the audit record that its own call would have.
