@@ -113,7 +113,7 @@ func (q *Queue) Reschedule(ctx context.Context, target Target, due DueTime, opts
 // Expire expires messages now, which dead-letters or drops them. Only [OutcomeDone] is a success.
 func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
 	return q.mutate(target, opts, func(t *pb.Target) (*pb.MutationResponse, error) {
-		return sequenced(q.client, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		return q.client.sequencedMutation(ctx, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 			return pb.NewInventoryClient(q.client.caller(idempotent)).ExpireNow(ctx, &pb.ExpireNowRequest{Target: t, Producer: p})
 		})
 	})
@@ -127,7 +127,7 @@ func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOptio
 // [ErrFailedPrecondition] if the job's queue is full, and [ErrNotFound] if that queue no longer exists.
 func (q *Queue) Retry(ctx context.Context, target Target) (Mutation, error) {
 	return q.mutate(target, nil, func(t *pb.Target) (*pb.MutationResponse, error) {
-		return sequenced(q.client, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		return q.client.sequencedMutation(ctx, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 			return pb.NewInventoryClient(q.client.caller(idempotent)).Retry(ctx, &pb.RetryRequest{Target: t, Producer: p})
 		})
 	})

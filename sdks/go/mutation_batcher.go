@@ -2,6 +2,7 @@ package dwell
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -31,7 +32,8 @@ type mutationBatcher struct {
 	waiting  []*batchedCall
 	timer    *time.Timer // flushes waiting
 
-	// fence holds the attempts in flight that carry a withdrawn call.
+	// fence holds the unanswered batches that carry a withdrawn call. An attempt that has failed can still reach the
+	// log, and only the answer to a batch shows that its sequence numbers are used up.
 	fence map[chan struct{}]struct{}
 }
 
@@ -41,8 +43,8 @@ type batchedCall struct {
 	time   *pb.NewTime // nil for a recall
 
 	// These are guarded by mutationBatcher.mu.
-	attemptEnded chan struct{} // closed once the latest attempt has ended; nil while unsent
-	withdrawn    bool
+	batchEnded chan struct{} // closed once the batch is answered or has timed out; nil while unsent
+	withdrawn  bool
 
 	done     chan struct{} // closed once response or err is set
 	response *pb.MutationResponse
@@ -90,7 +92,7 @@ func isBatchable(target *pb.Target) bool {
 
 func (c *Client) mutateAlone(ctx context.Context, target *pb.Target, due *pb.NewTime) (*pb.MutationResponse, error) {
 	inventory := pb.NewInventoryClient(c.caller(idempotent))
-	return sequenced(c, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+	return c.sequencedMutation(ctx, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 		if due == nil {
 			return inventory.Recall(ctx, &pb.RecallRequest{Target: target, Producer: p})
 		}
@@ -98,39 +100,71 @@ func (c *Client) mutateAlone(ctx context.Context, target *pb.Target, due *pb.New
 	})
 }
 
+// sequencedMutation makes a call of its own with a sequence number, and withdraws it if ctx ends before the answer.
+func (c *Client) sequencedMutation(ctx context.Context, call func(*pb.ProducerSequence) (*pb.MutationResponse, error)) (*pb.MutationResponse, error) {
+	return sequenced(c, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+		response, err := call(p)
+		if ctx.Err() != nil && errors.Is(err, ErrOutcomeUnknown) {
+			c.withdrawNumber(p)
+		}
+		return response, err
+	})
+}
+
+// withdrawNumber uses up the sequence number of a cancelled call in the background, and makes publishes wait for that.
+func (c *Client) withdrawNumber(number *pb.ProducerSequence) {
+	ended := make(chan struct{})
+	c.mutations.mu.Lock()
+	c.mutations.addToFence(ended)
+	c.mutations.mu.Unlock()
+
+	call := batchedCall{withdrawn: true}
+	batch := &pb.MutateBatchRequest{Mutations: []*pb.BatchedMutation{call.numbered(number)}}
+	go func() {
+		defer c.mutations.endBatch(ended)
+		// The caller already knows that the outcome is unknown.
+		_, _ = pb.NewInventoryClient(c.caller(idempotent)).MutateBatch(context.Background(), batch)
+	}()
+}
+
 // withdraw removes a call from later attempts, which could change a message that its caller has published since. For
-// the same reason, it makes publishes wait for the attempt in flight. It returns the call's error.
+// the same reason, it makes publishes wait for the call's batch. It returns the call's error.
 func (b *mutationBatcher) withdraw(call *batchedCall) *Error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	call.withdrawn = true
-	if call.attemptEnded == nil {
+	if call.batchEnded == nil {
 		return newError(ErrUnavailable, "the call was cancelled before it was sent")
 	}
 
 	select {
-	case <-call.attemptEnded:
+	case <-call.batchEnded:
 	default:
-		if b.fence == nil {
-			b.fence = map[chan struct{}]struct{}{}
-		}
-		b.fence[call.attemptEnded] = struct{}{}
+		b.addToFence(call.batchEnded)
 	}
 	return newError(ErrOutcomeUnknown, "the call was cancelled in flight, and may have taken effect")
 }
 
-// waitForFence waits until the attempts that now carry a withdrawn call have ended.
+// addToFence makes later publishes wait until ended is passed to endBatch. The caller must hold mu.
+func (b *mutationBatcher) addToFence(ended chan struct{}) {
+	if b.fence == nil {
+		b.fence = map[chan struct{}]struct{}{}
+	}
+	b.fence[ended] = struct{}{}
+}
+
+// waitForFence waits until the batches that now carry a withdrawn call have ended.
 func (b *mutationBatcher) waitForFence(ctx context.Context, deadline time.Time) error {
 	b.mu.Lock()
-	attempts := slices.Collect(maps.Keys(b.fence))
+	batches := slices.Collect(maps.Keys(b.fence))
 	b.mu.Unlock()
-	if len(attempts) == 0 {
+	if len(batches) == 0 {
 		return nil
 	}
 
 	bound, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	for _, ended := range attempts {
+	for _, ended := range batches {
 		select {
 		case <-ended:
 		case <-bound.Done():
@@ -191,10 +225,11 @@ func (c *Client) answerMutations(calls []*batchedCall) {
 func (c *Client) sendMutations(caller caller, calls []*batchedCall) ([]*pb.BatchedResult, error) {
 	const method = pb.Inventory_MutateBatch_FullMethodName
 	p := c.takeProducer()
+	ended := make(chan struct{})
+	defer c.mutations.endBatch(ended)
+
 	response := new(pb.MutateBatchResponse)
 	err := caller.retry(context.Background(), method, nil, func(ctx context.Context, conn *conn, opts []grpc.CallOption) error {
-		ended := make(chan struct{})
-		defer c.mutations.endAttempt(ended)
 		return conn.Invoke(caller.outgoing(ctx, conn.address), method, c.mutations.attempt(calls, p, ended), response, opts...)
 	})
 
@@ -206,19 +241,19 @@ func (c *Client) sendMutations(caller caller, calls []*batchedCall) ([]*pb.Batch
 	return response.Results, err
 }
 
-// attempt returns the request for an attempt that is about to be sent. The caller must pass ended to endAttempt.
+// attempt returns the request for an attempt that is about to be sent. The caller must pass ended to endBatch.
 func (b *mutationBatcher) attempt(calls []*batchedCall, p producer, ended chan struct{}) *pb.MutateBatchRequest {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	mutations := make([]*pb.BatchedMutation, len(calls))
 	for i, call := range calls {
-		call.attemptEnded = ended
+		call.batchEnded = ended
 		mutations[i] = call.numbered(&pb.ProducerSequence{ProducerId: p.id, Sequence: p.sequence + uint64(i) + 1})
 	}
 	return &pb.MutateBatchRequest{Mutations: mutations}
 }
 
-func (b *mutationBatcher) endAttempt(ended chan struct{}) {
+func (b *mutationBatcher) endBatch(ended chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.fence, ended)

@@ -36,16 +36,17 @@ func TestAWithdrawnCallKeepsItsNumberButHasNoTarget(t *testing.T) {
 	}
 }
 
-// connectToFake returns a client that batches every recall. Its server passes batches to onBatch, and answers other
-// calls with an empty message.
-func connectToFake(t *testing.T, onBatch func() error) *Client {
+// connectToFake returns a client that batches every recall. Its server passes recalls and batches to onMutation, and
+// answers other calls with an empty message.
+func connectToFake(t *testing.T, onMutation func() error) *Client {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
-		if method, _ := grpc.MethodFromServerStream(stream); method == pb.Inventory_MutateBatch_FullMethodName {
-			return onBatch()
+		switch method, _ := grpc.MethodFromServerStream(stream); method {
+		case pb.Inventory_MutateBatch_FullMethodName, pb.Inventory_Recall_FullMethodName:
+			return onMutation()
 		}
 		return stream.SendMsg(new(pb.TransactResponse))
 	}))
@@ -61,17 +62,31 @@ func connectToFake(t *testing.T, onBatch func() error) *Client {
 	return client
 }
 
-func TestPublishesWaitForTheAttemptThatCarriesACancelledCall(t *testing.T) {
+func TestPublishesWaitUntilACancelledCallIsWithdrawn(t *testing.T) {
+	t.Run("alone", func(t *testing.T) { testPublishesAfterCancellation(t, 0) })
+	t.Run("batched", func(t *testing.T) { testPublishesAfterCancellation(t, 1) })
+}
+
+func testPublishesAfterCancellation(t *testing.T, inFlight int) {
 	recalling, cancelRecall := context.WithCancel(t.Context())
+	returned := make(chan struct{})
 	released := make(chan struct{})
+	var retried atomic.Bool
 	client := connectToFake(t, func() error {
+		if retried.Swap(true) {
+			<-released
+			return status.Error(codes.InvalidArgument, "refused")
+		}
 		cancelRecall()
-		<-released
-		return status.Error(codes.InvalidArgument, "refused")
+		<-returned
+		// This attempt can still take effect after it has failed.
+		return status.Error(codes.Unavailable, "the connection between nodes failed")
 	})
+	client.mutations.inFlight = inFlight
 	if _, err := client.Queue("q").Recall(recalling, ID("a")); !errors.Is(err, ErrOutcomeUnknown) {
 		t.Fatalf("the recall returned %v", err)
 	}
+	close(returned)
 
 	transaction := Transaction{Messages: []Envelope{{Queue: "q"}}}
 	for name, publish := range map[string]func(context.Context) error{
@@ -93,7 +108,7 @@ func TestPublishesWaitForTheAttemptThatCarriesACancelledCall(t *testing.T) {
 
 	close(released)
 	if _, err := client.Transact(t.Context(), transaction); err != nil {
-		t.Errorf("the transaction after the attempt returned %v", err)
+		t.Errorf("the transaction after the withdrawal returned %v", err)
 	}
 }
 

@@ -105,7 +105,7 @@ async fn calls_are_sent_again_if_the_server_has_lost_their_producer() {
 }
 
 #[tokio::test]
-async fn publishes_wait_for_the_attempt_that_carries_a_cancelled_call() {
+async fn publishes_wait_until_the_batch_of_a_cancelled_call_is_answered() {
     let (_node, client, mut batches) = start().await;
     let publisher = client.publisher(PublisherOptions::default());
     let message = || PublishMessage::new("q", "body");
@@ -116,18 +116,73 @@ async fn publishes_wait_for_the_attempt_that_carries_a_cancelled_call() {
     let cancelled = recalls.remove(1);
     cancelled.abort();
     cancelled.await.unwrap_err();
-
-    let mut transaction = pin!(client.transact(Transaction::new().publish(message())));
-    assert!(transaction.as_mut().now_or_never().is_none());
-    tokio::time::pause();
-    tokio::time::advance(RETRY_DEADLINE).await;
-    tokio::time::resume();
-    assert!(matches!(transaction.await, Err(Error::Unavailable { .. })));
+    // This attempt can still take effect after it has failed.
+    answer.send(Err(Status::unavailable("the connection between nodes failed"))).unwrap();
+    let (_, answer) = batches.recv().await.unwrap();
 
     let mut submission = pin!(publisher.submit_one(message()));
     assert!(submission.as_mut().now_or_never().is_none());
     answer.send(Ok(response(&[None; 2]))).unwrap();
     drop(submission.await.unwrap());
+}
+
+#[tokio::test]
+async fn a_cancelled_call_of_its_own_is_withdrawn_before_later_publishes() {
+    let (node, client, mut batches) = start().await;
+    let transact = || client.transact(Transaction::new().publish(PublishMessage::new("q", "body")));
+    let recall = || client.recall(Target::message_id("q", "a"));
+    recall().await.unwrap();
+    assert!(recall().now_or_never().is_none());
+
+    let mut transaction = pin!(transact());
+    assert!(transaction.as_mut().now_or_never().is_none());
+    let (batch, answer) = batches.recv().await.unwrap();
+    let first = node.script.lock().recalls[0].producer.clone().unwrap();
+    let producer = Some(v1::ProducerSequence { sequence: 2, ..first });
+    assert_eq!(recalls_of(batch), [v1::RecallRequest { target: None, producer }]);
+
+    // This call takes a round trip, in which an unfenced transaction would be sent.
+    tokio::select! {
+        biased;
+        result = &mut transaction => panic!("the transaction did not wait: {result:?}"),
+        result = recall() => drop(result.unwrap()),
+    }
+    assert!(node.script.lock().transactions.is_empty());
+    answer.send(Ok(response(&[Some(ErrorReason::InvalidField)]))).unwrap();
+    transaction.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_publish_that_times_out_behind_a_cancelled_call_has_no_effect() {
+    let (_node, client, mut batches) = start().await;
+    let mut recalls = start_recalls(&client, 2);
+    let _unanswered = batches.recv().await.unwrap();
+    let cancelled = recalls.remove(1);
+    cancelled.abort();
+    cancelled.await.unwrap_err();
+
+    let mut transaction = pin!(client.transact(Transaction::new().publish(PublishMessage::new("q", "body"))));
+    assert!(transaction.as_mut().now_or_never().is_none());
+    tokio::time::pause();
+    tokio::time::advance(RETRY_DEADLINE).await;
+    tokio::time::resume();
+    assert!(matches!(transaction.await, Err(Error::Unavailable { .. })));
+}
+
+#[tokio::test]
+async fn the_outcome_is_unknown_if_a_retry_is_rejected_without_using_its_number() {
+    let (node, client, mut batches) = start().await;
+    let lost = || Status::unavailable("the leader changed");
+    node.script.lock().recall_answers.extend([Err(lost()), Err(ErrorReason::Unauthenticated.status("revoked"))]);
+    let recalls = start_recalls(&client, 3);
+
+    for result in [Err(lost()), Ok(response(&[Some(ErrorReason::PermissionDenied); 2]))] {
+        let (_, answer) = batches.recv().await.unwrap();
+        answer.send(result).unwrap();
+    }
+    for result in join_all(recalls).await.into_iter().map(Result::unwrap) {
+        assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");
+    }
 }
 
 #[tokio::test]

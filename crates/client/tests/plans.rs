@@ -62,7 +62,7 @@ async fn transaction_retries_reuse_the_sequence_number() {
 }
 
 #[tokio::test]
-async fn a_retried_recall_is_in_doubt_only_if_its_sequence_number_is_rejected() {
+async fn a_retried_recall_is_in_doubt_if_its_sequence_number_is_rejected() {
     let (node, client) = start().await;
     let mutated = |outcome: MutationOutcome| v1::MutationResult { outcome: outcome.into(), ..Default::default() };
     let gone = vec![mutated(MutationOutcome::Gone)];

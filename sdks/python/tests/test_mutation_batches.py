@@ -1,11 +1,14 @@
 import asyncio
 import copy
+from contextlib import suppress
 from typing import Any
 
+import grpc
 import pytest
 
 import dwell
 import dwell.aio
+from dwell.v1 import errors_pb2, inventory_pb2
 from dwell.v1.methods import MUTATE_BATCH, PUBLISH, RECALL, TRANSACT
 from dwell.wire.cluster import Cluster
 from dwell.wire.failures import Failure
@@ -126,5 +129,69 @@ def test_the_outcome_is_unknown_if_a_batch_reaches_a_resource_limit(
             alone, batched = await asyncio.gather(*recalls, return_exceptions=True)
             assert isinstance(alone, dwell.ResourceExhausted)
             assert isinstance(batched, dwell.OutcomeUnknown)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("method", [RECALL, MUTATE_BATCH], ids=["alone", "batched"])
+def test_a_cancelled_call_does_not_remove_a_later_publish_however_late_it_arrives(
+    queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch, method: Any
+) -> None:
+    attempt = Cluster._attempt
+    delayed: list[Any] = []
+    sent, cancelled, released = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+    async def delay(cluster: Cluster, called: Any, request: Any, *more: Any) -> Any:
+        if called is method and not delayed:
+            delayed.extend([cluster, called, copy.deepcopy(request), *more])
+            sent.set()
+            await cancelled.wait()
+            raise Failure("the connection broke", sent=True)
+        if called is MUTATE_BATCH:
+            await released.wait()
+        return await attempt(cluster, called, request, *more)
+
+    async def run() -> None:
+        async with dwell.aio.connect() as client:
+            orders = client.queue(queue.name)
+            recalls = [asyncio.create_task(orders.recall(id=name)) for name in ("b" if method is RECALL else "ab")]
+            await sent.wait()
+            recalls[-1].cancel()
+            await asyncio.wait(recalls)
+            cancelled.set()
+
+            publishing = asyncio.create_task(orders.publish(b"", id="b", delay="1h"))
+            # Without the fence, the publish succeeds meanwhile.
+            finished, _ = await asyncio.wait([publishing], timeout=0.2)
+            assert not finished
+            released.set()
+            await publishing
+
+            with suppress(dwell.FailedPrecondition):
+                await attempt(*delayed)
+            assert (await orders.recall(id="b")).outcome == "done"
+
+    monkeypatch.setattr(Cluster, "_attempt", delay)
+    asyncio.run(run())
+
+
+def test_the_outcome_is_unknown_if_a_retry_is_denied(queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    attempted: set[str] = set()
+
+    async def deny(_: Cluster, method: Any, *more: Any) -> Any:
+        if method.path not in attempted:
+            attempted.add(method.path)
+            raise Failure("the connection broke", sent=True)
+        if method is RECALL:
+            raise dwell.Unauthenticated("revoked")
+        denied = errors_pb2.Failure(code=grpc.StatusCode.PERMISSION_DENIED.value[0])
+        return inventory_pb2.MutateBatchResponse(results=[inventory_pb2.BatchedResult(refused=denied)])
+
+    async def run() -> None:
+        async with dwell.aio.connect() as client:
+            monkeypatch.setattr(Cluster, "_attempt", deny)
+            recalls = [client.queue(queue.name).recall(id=name) for name in "ab"]
+            errors = await asyncio.gather(*recalls, return_exceptions=True)
+            assert [type(error) for error in errors] == [dwell.OutcomeUnknown] * 2
 
     asyncio.run(run())

@@ -30,8 +30,8 @@ interface Call {
   /** The new due time, or undefined for a recall. */
   time?: NewTime;
   state: "queued" | "sent" | "aborted";
-  /** Resolves once the latest attempt that carries the call has ended. */
-  attemptEnded?: Promise<void>;
+  /** Resolves once the call's batch is answered or has timed out. Undefined until the call is sent. */
+  batchEnded?: Promise<void>;
   resolve(response: MutationResponse): void;
   reject(error: unknown): void;
 }
@@ -63,11 +63,24 @@ export class Mutator {
     request: NoInfer<Request>,
     signal?: AbortSignal,
   ): Promise<MutationResponse> {
-    return this.#counted(
-      this.producers.use((producer) =>
-        this.transport.invoke(method, { ...request, producer }, "idempotent", { signal }),
-      ),
-    );
+    const send = async (producer: ProducerSequence) => {
+      try {
+        return await this.transport.invoke(method, { ...request, producer }, "idempotent", { signal });
+      } catch (error) {
+        if (signal?.aborted && error instanceof OutcomeUnknown) this.transport.fence.add(this.#withdraw(producer));
+        throw error;
+      }
+    };
+    return this.#counted(this.producers.use(send));
+  }
+
+  /** Uses up the sequence number of an aborted call. */
+  async #withdraw(producer: ProducerSequence): Promise<void> {
+    try {
+      await this.transport.invoke(InventoryService.mutateBatch, { mutations: [withdrawn(producer)] }, "idempotent");
+    } catch {
+      // The caller already knows that the outcome is unknown.
+    }
   }
 
   #joinsBatch({ queue, messageId, forgetHistory }: Target): boolean {
@@ -93,7 +106,7 @@ export class Mutator {
       const cause = signal?.reason;
       call.reject(call.state === "sent" ? afterUncertainAttempt(cause) : cause);
       call.state = "aborted";
-      if (call.attemptEnded) this.transport.fence.add(call.attemptEnded);
+      if (call.batchEnded) this.transport.fence.add(call.batchEnded);
     };
     return response.finally(onAbort(signal, abort));
   }
@@ -117,22 +130,22 @@ export class Mutator {
 
   async #sendBatch(calls: Call[]): Promise<void> {
     let maybeApplied = false;
-    let endAttempt = () => {};
+    let end = () => {};
+    const ended = new Promise<void>((resolve) => {
+      end = resolve;
+    });
     const options = {
       appliesInParts: true,
       onUncertain: () => {
         maybeApplied = true;
       },
-      isAbandoned: () => calls.every((call) => call.state === "aborted"),
+      // An attempt that may still take effect needs a retry, which withdraws the aborted calls.
+      isAbandoned: () => !maybeApplied && calls.every((call) => call.state === "aborted"),
     };
     const send = (producer: ProducerSequence) => {
       const first = producer.sequence;
       producer.sequence += BigInt(calls.length - 1);
       const request = () => {
-        endAttempt();
-        const ended = new Promise<void>((resolve) => {
-          endAttempt = resolve;
-        });
         const numbered = (index: number) => ({ ...producer, sequence: first + BigInt(index) });
         return { mutations: calls.map((call, index) => attempt(call, numbered(index), ended)) };
       };
@@ -146,7 +159,7 @@ export class Mutator {
     } catch (error) {
       for (const call of calls) call.reject(error);
     } finally {
-      endAttempt();
+      end();
     }
   }
 }
@@ -154,11 +167,16 @@ export class Mutator {
 /** Returns a call's request for an attempt that is about to be sent. */
 function attempt(call: Call, producer: ProducerSequence, ended: Promise<void>): BatchedMutation {
   // Withdraw an aborted call, or a retry could change a message that its caller has published since.
-  if (call.state === "aborted") return { recall: { target: undefined, producer } };
+  if (call.state === "aborted") return withdrawn(producer);
   call.state = "sent";
-  call.attemptEnded = ended;
+  call.batchEnded = ended;
   const { target, time } = call;
   return time ? { reschedule: { target, time, producer } } : { recall: { target, producer } };
+}
+
+/** Returns the request that only uses up a sequence number. */
+function withdrawn(producer: ProducerSequence): BatchedMutation {
+  return { recall: { target: undefined, producer } };
 }
 
 function settle(call: Call, result: BatchedResult | undefined, maybeApplied: boolean): void {

@@ -196,11 +196,11 @@ impl Core {
         }
     }
 
-    /// Waits until the attempts that carry a cancelled call have ended. Fails if `deadline` comes first.
+    /// Waits until the calls that were cancelled can no longer take effect. Fails if `deadline` comes first.
     pub(crate) async fn wait_for_fence(&self, deadline: Instant) -> Result<(), Error> {
-        for mut attempt in self.fence.attempts() {
+        for mut batch in self.fence.batches() {
             // Box the wait, so that it takes no memory in calls that never need it.
-            if Box::pin(tokio::time::timeout_at(deadline, attempt.changed())).await.is_err() {
+            if Box::pin(tokio::time::timeout_at(deadline, batch.changed())).await.is_err() {
                 return Err(self.deadline_error(false, "a cancelled recall or reschedule is still in flight".into()));
             }
         }

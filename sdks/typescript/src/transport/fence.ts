@@ -1,30 +1,30 @@
-// The ordering of publishes after aborted calls that are still in flight.
+// The ordering of publishes after aborted mutations that may still take effect.
 
 import { onAbort } from "../abort.js";
 import { Unavailable } from "../errors.js";
 
 /**
- * The attempts in flight that carry an aborted call.
+ * The unanswered batches that carry or withdraw an aborted call.
  *
- * A batch continues for its other calls. Publishes wait for it, or an aborted recall could remove a message that its
- * caller publishes next.
+ * An attempt that has failed can still reach the log. Only the answer to a batch shows that its sequence numbers are
+ * used up. Publishes wait for that, or an aborted recall could remove a message that its caller publishes next.
  */
 export class PublishFence {
-  readonly #attempts = new Set<Promise<void>>();
+  readonly #batches = new Set<Promise<void>>();
 
   /** Whether a publish has to wait. */
   get isBlocking(): boolean {
-    return this.#attempts.size > 0;
+    return this.#batches.size > 0;
   }
 
-  /** Makes later publishes wait until `attempt` resolves. */
-  add(attempt: Promise<void>): void {
-    if (this.#attempts.has(attempt)) return;
-    this.#attempts.add(attempt);
-    void attempt.then(() => this.#attempts.delete(attempt));
+  /** Makes later publishes wait until `batch` resolves. */
+  add(batch: Promise<void>): void {
+    if (this.#batches.has(batch)) return;
+    this.#batches.add(batch);
+    void batch.then(() => this.#batches.delete(batch));
   }
 
-  /** Waits for the attempts added so far. Throws `Unavailable` at `deadline`, a `performance.now()` value. */
+  /** Waits for the batches added so far. Throws `Unavailable` at `deadline`, a `performance.now()` value. */
   async wait(deadline: number, signal?: AbortSignal): Promise<void> {
     signal?.throwIfAborted();
     let timer: NodeJS.Timeout | undefined;
@@ -36,7 +36,7 @@ export class PublishFence {
     });
 
     try {
-      await Promise.race([Promise.all(this.#attempts), interrupted]);
+      await Promise.race([Promise.all(this.#batches), interrupted]);
     } finally {
       clearTimeout(timer);
       unregister?.();

@@ -8,10 +8,11 @@ use dwell_proto::v1;
 use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::target::By;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::client::producers::{Producers, rejected_retry, rejects_sequence};
+use crate::client::producers::{Producers, failed_retry, rejects_sequence};
 use crate::connection::fence::PublishFence;
 use crate::connection::retry::{Core, Outcome, Policy};
 use crate::types::error::{Error, batch_results};
@@ -35,31 +36,62 @@ pub(crate) struct MutationBatcher {
 #[derive(Debug)]
 struct OpenBatch {
     calls: mpsc::Sender<Call>,
-    attempts: watch::Receiver<()>,
+    is_sent: watch::Receiver<bool>,
 }
 
 /// The sending task's end of a batch.
 struct Batch {
     calls: mpsc::Receiver<Call>,
-    /// The channel that is notified before each attempt is built, and closed after the last one has ended.
-    attempts: watch::Sender<()>,
+    /// The channel that is set before the first attempt is built, and closed after the last one has ended.
+    is_sent: watch::Sender<bool>,
 }
 
-/// A caller's wait for its answer. Dropping it early withdraws the call, and makes publishes wait for the attempt in
-/// flight.
+/// A caller's wait for its answer. Dropping it early withdraws the call, and makes publishes wait for its batch.
 struct Waiter<'a> {
     answered: oneshot::Receiver<Answer>,
-    attempts: watch::Receiver<()>,
+    is_sent: watch::Receiver<bool>,
     fence: &'a PublishFence,
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         if !self.answered.is_terminated() {
-            // Withdraw the call first, so that no attempt after the current one carries it.
+            // Withdraw the call first, so that a batch that is not yet sent cannot carry it.
             self.answered.close();
-            self.fence.add(self.attempts.clone());
+            self.fence.add(self.is_sent.clone());
         }
+    }
+}
+
+/// A guard that withdraws a call of its own if it is cancelled, and makes publishes wait for that.
+pub(super) struct Withdrawal<'a> {
+    core: &'a Arc<Core>,
+    runtime: Handle,
+    producer: Option<&'a v1::ProducerSequence>,
+}
+
+impl<'a> Withdrawal<'a> {
+    pub(super) fn on_drop(core: &'a Arc<Core>, producer: &'a v1::ProducerSequence) -> Withdrawal<'a> {
+        Withdrawal { core, runtime: Handle::current(), producer: Some(producer) }
+    }
+
+    pub(super) fn disarm(mut self) {
+        self.producer.take();
+    }
+}
+
+impl Drop for Withdrawal<'_> {
+    fn drop(&mut self) {
+        let Some(producer) = self.producer else { return };
+        let batch = v1::MutateBatchRequest { mutations: vec![withdrawn(producer.clone())] };
+        let (is_sent, watcher) = watch::channel(true);
+        self.core.fence.add(watcher);
+
+        let core = self.core.clone();
+        self.runtime.spawn(async move {
+            core.call(Policy::WRITE, batch).await;
+            drop(is_sent);
+        });
     }
 }
 
@@ -92,8 +124,8 @@ impl MutationBatcher {
     /// Adds a request to the next batch, and waits for its answer.
     pub(super) async fn submit(&self, core: &Arc<Core>, producers: &Arc<Producers>, request: Request) -> Answer {
         let (answer, answered) = oneshot::channel();
-        let (attempts, new_batch) = self.add(Call { request, answer });
-        let mut waiter = Waiter { answered, attempts, fence: &core.fence };
+        let (is_sent, new_batch) = self.add(Call { request, answer });
+        let mut waiter = Waiter { answered, is_sent, fence: &core.fence };
         if let Some(batch) = new_batch {
             tokio::spawn(collect_and_send(core.clone(), producers.clone(), self.slots.clone(), batch));
         }
@@ -102,13 +134,13 @@ impl MutationBatcher {
         (&mut waiter.answered).await.unwrap_or_else(stopped)
     }
 
-    /// Adds a call to the open batch, and returns the channel of its attempts. If that batch is full or closed, also
+    /// Adds a call to the open batch, and returns the channel of its state. If that batch is full or closed, also
     /// returns a new batch, which the caller must send.
-    fn add(&self, call: Call) -> (watch::Receiver<()>, Option<Batch>) {
+    fn add(&self, call: Call) -> (watch::Receiver<bool>, Option<Batch>) {
         let mut open = self.open.lock();
         let call = match open.as_ref() {
             Some(batch) => match batch.calls.try_send(call) {
-                Ok(()) => return (batch.attempts.clone(), None),
+                Ok(()) => return (batch.is_sent.clone(), None),
                 Err(error) => error.into_inner(),
             },
             None => call,
@@ -118,9 +150,9 @@ impl MutationBatcher {
         let is_added = batch.try_send(call).is_ok();
         debug_assert!(is_added, "a new batch has room");
 
-        let (attempts, watcher) = watch::channel(());
-        *open = Some(OpenBatch { calls: batch, attempts: watcher.clone() });
-        (watcher, Some(Batch { calls, attempts }))
+        let (is_sent, watcher) = watch::channel(false);
+        *open = Some(OpenBatch { calls: batch, is_sent: watcher.clone() });
+        (watcher, Some(Batch { calls, is_sent }))
     }
 }
 
@@ -128,9 +160,12 @@ impl Call {
     /// Returns the request for one attempt. A cancelled call is withdrawn, or a later attempt could change a message
     /// that its caller has published since.
     fn numbered(&self, producer: v1::ProducerSequence) -> v1::BatchedMutation {
+        if self.answer.is_closed() {
+            return withdrawn(producer);
+        }
+
         let producer = Some(producer);
         let request = match self.request.clone() {
-            _ if self.answer.is_closed() => Request::Recall(v1::RecallRequest { target: None, producer }),
             Request::Recall(request) => Request::Recall(v1::RecallRequest { producer, ..request }),
             Request::Reschedule(request) => Request::Reschedule(v1::RescheduleRequest { producer, ..request }),
         };
@@ -141,6 +176,12 @@ impl Call {
         // Sending fails only if the call was cancelled.
         let _ = self.answer.send(answer);
     }
+}
+
+/// Returns the request that only uses up a sequence number.
+fn withdrawn(producer: v1::ProducerSequence) -> v1::BatchedMutation {
+    let request = v1::RecallRequest { target: None, producer: Some(producer) };
+    v1::BatchedMutation { request: Some(Request::Recall(request)) }
 }
 
 /// Returns whether a request may share a batch.
@@ -154,7 +195,7 @@ pub(super) fn is_batchable(request: &Request) -> bool {
 }
 
 async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, slots: Arc<Semaphore>, batch: Batch) {
-    let Batch { calls: mut open, attempts } = batch;
+    let Batch { calls: mut open, is_sent } = batch;
     let slot = timeout(WAIT_MAX, slots.acquire()).await;
 
     open.close();
@@ -167,7 +208,10 @@ async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, slots: Arc
         return;
     }
 
-    let answers = send(&core, &producers, &calls, attempts).await;
+    is_sent.send_replace(true);
+    let answers = send(&core, &producers, &calls).await;
+    drop(is_sent);
+
     // Free the slot first, so that a caller's next call finds it.
     drop(slot);
     for (call, answer) in calls.into_iter().zip(answers) {
@@ -176,10 +220,9 @@ async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, slots: Arc
 }
 
 /// Sends the calls with consecutive sequence numbers of one producer, and returns an answer for each.
-async fn send(core: &Core, producers: &Producers, calls: &[Call], attempts: watch::Sender<()>) -> Vec<Answer> {
+async fn send(core: &Core, producers: &Producers, calls: &[Call]) -> Vec<Answer> {
     let mut producer = producers.take(Instant::now());
     let request = || {
-        attempts.send_replace(());
         let numbers = (producer.sequence + 1..).map(|sequence| v1::ProducerSequence { sequence, ..producer.clone() });
         let mutations = calls.iter().zip(numbers).map(|(call, number)| call.numbered(number));
         tonic::Request::new(v1::MutateBatchRequest { mutations: mutations.collect() })
@@ -195,7 +238,7 @@ async fn send(core: &Core, producers: &Producers, calls: &[Call], attempts: watc
     }
 
     let answer = |result| match result {
-        Err(error) if rejects_sequence(&error) && repeated => Answer::Final(Err(rejected_retry(&error))),
+        Err(error) if repeated => Answer::Final(Err(failed_retry(error))),
         Err(error) if rejects_sequence(&error) => Answer::SendAlone,
         result => Answer::Final(result),
     };

@@ -9,10 +9,10 @@ use dwell_proto::v1::{self, MutationOutcome};
 use futures::{Stream, StreamExt};
 use tokio::time::Instant;
 
-use super::batcher::{Answer, is_batchable};
+use super::batcher::{Answer, Withdrawal, is_batchable};
 use super::selection::{NewTime, Selection, Target};
 use crate::client::Client;
-use crate::client::producers::{new_producer, rejected_retry, rejects_sequence};
+use crate::client::producers::{failed_retry, new_producer, rejects_sequence};
 use crate::connection::retry::{Outcome, Policy};
 use crate::types::error::{Error, is_transient};
 
@@ -74,6 +74,9 @@ pub struct MutationResult {
 ///
 /// Concurrent recalls and reschedules by message ID share requests, so make many calls at once for throughput. Each call
 /// still has its own result.
+///
+/// If a call by handle or ID is dropped, the client withdraws it in the background. It may take effect until then, so
+/// the client's later publishes wait for the withdrawal.
 impl Client {
     /// Recalls messages, so that they are not delivered afterward.
     ///
@@ -84,9 +87,9 @@ impl Client {
     /// # Errors
     ///
     /// - [`Error::NotFound`] if the queue does not exist.
-    /// - [`Error::Timeout`] if the call timed out. It may still have taken effect.
-    /// - [`Error::Unknown`] if the response was lost and the retry could not be deduplicated. This happens only after
-    ///   the server has rejected the call's producer sequence number.
+    /// - [`Error::Timeout`] if the call timed out. It may have taken effect, or may still do so.
+    /// - [`Error::Unknown`] if the response was lost and the retry was rejected, for example because the user has lost
+    ///   a permission. The call may have taken effect, or may still do so.
     pub async fn recall(&self, target: Target) -> Result<Mutation, Error> {
         let message = v1::RecallRequest { target: Some(target.into_proto(&self.core.scope)?), producer: None };
         let alone = |producer| v1::RecallRequest { producer, ..message.clone() };
@@ -161,13 +164,16 @@ impl Client {
         let mut producer = self.producers.take(Instant::now());
         loop {
             producer.sequence += 1;
+            let withdrawal = Withdrawal::on_drop(&self.core, &producer);
             let Outcome { result, repeated } = self.core.call(Policy::WRITE, request(Some(producer.clone()))).await;
+            withdrawal.disarm();
+
             match result {
                 Ok(response) => {
                     self.producers.release(producer, Instant::now());
                     return Ok(response.into());
                 }
-                Err(error) if rejects_sequence(&error) && repeated => return Err(rejected_retry(&error)),
+                Err(error) if repeated => return Err(failed_retry(error)),
                 // The server has lost track of a reused producer, for example because the cluster was restored from a
                 // backup. The request had no effect.
                 Err(error) if rejects_sequence(&error) && producer.sequence > 1 => producer = new_producer(),

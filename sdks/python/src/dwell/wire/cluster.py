@@ -14,12 +14,12 @@ from typing import Generic
 import grpc
 import grpc.aio
 
-from dwell.errors import FailedPrecondition, InvalidArgument, NotFound, OutcomeUnknown, ResourceExhausted, Unavailable
+from dwell.errors import DwellError, NotFound, OutcomeUnknown, ResourceExhausted, Unavailable
 from dwell.options import Options
-from dwell.v1.methods import ACK, EXPIRE_NOW, EXTEND, MUTATE_BATCH, NACK, PUBLISH, RECALL, RESCHEDULE, TRANSACT
+from dwell.v1.methods import ACK, EXPIRE_NOW, EXTEND, MUTATE_BATCH, NACK, PUBLISH, RECALL, RESCHEDULE, RETRY, TRANSACT
 from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
-from dwell.wire.failures import Failure, deadline_error, describe
+from dwell.wire.failures import Failure, deadline_error, describe, failed_retry
 from dwell.wire.fence import PublishFence
 from dwell.wire.method import Method, Request, Response
 from dwell.wire.pool import ConnectionPool
@@ -33,6 +33,7 @@ _SMALL_BYTES = 16 * 1024
 _HAS_SMALL_RESPONSE = frozenset(
     it.path for it in (PUBLISH, TRANSACT, ACK, NACK, EXTEND, RECALL, RESCHEDULE, MUTATE_BATCH, EXPIRE_NOW)
 )
+_MUTATIONS = frozenset(it.path for it in (RECALL, RESCHEDULE, MUTATE_BATCH, EXPIRE_NOW, RETRY))
 _ATTEMPT_MIN_S = 0.1
 """The minimum timeout for one attempt. It applies even if less time remains before the call's deadline."""
 _RECONNECT_AFTER_S = 1.0
@@ -128,7 +129,6 @@ class Cluster:
         extra_timeout_s: float = 0.0,
         deadline: float | None = None,
         first: tuple[Connection, grpc.RpcError] | None = None,
-        before_attempt: Callable[[], None] | None = None,
     ) -> CallResult[Response]:
         """Retries a call until it gets a response or reaches its deadline.
 
@@ -147,22 +147,22 @@ class Cluster:
                 if first:
                     tried, first = first, None
                     raise self.failed(*tried, wait_for_capacity=idempotency is not Idempotency.IDEMPOTENT_CREATE)
-                if before_attempt:
-                    before_attempt()
                 attempt_s = attempt_timeout_s(method, request, left_s)
                 return CallResult(await self._attempt(method, request, idempotency, attempt_s), repeated)
             except Unavailable:
                 if repeated:
                     raise OutcomeUnknown("the client was closed before the response arrived") from None
                 raise
-            except (FailedPrecondition, InvalidArgument) as error:
-                if repeated and method.path == PUBLISH.path and error.reason in ("UPGRADE_REQUIRED", "UNKNOWN_FIELD"):
-                    # A leader of another version may have stored the batch, which must then not be resent in parts.
-                    raise OutcomeUnknown(f"{error}; an earlier attempt may have succeeded") from None
-                raise
             except NotFound as error:
                 if repeated and idempotency is Idempotency.IDEMPOTENT_DELETE:
                     raise OutcomeUnknown(f"{error}; an earlier delete attempt may have succeeded") from None
+                raise
+            except DwellError as error:
+                if repeated and method.path in _MUTATIONS:
+                    raise failed_retry(error) from None
+                if repeated and method.path == PUBLISH.path and error.reason in ("UPGRADE_REQUIRED", "UNKNOWN_FIELD"):
+                    # A leader of another version may have stored the batch, which must then not be resent in parts.
+                    raise OutcomeUnknown(f"{error}; an earlier attempt may have succeeded") from None
                 raise
             except Failure as failure:
                 if failure.sent and idempotency is Idempotency.NOT_IDEMPOTENT:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import grpc.aio
 
-from dwell.errors import DwellError, OutcomeUnknown, Unavailable
+from dwell.errors import DwellError, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable
 
 
 class Failure(Exception):
@@ -27,6 +27,16 @@ def deadline_error(failure: Failure, sent: bool, tried_s: float) -> DwellError:
     if sent:
         return OutcomeUnknown(f"no response within {tried_s:.1f} s; the call may have taken effect: {failure}")
     return Unavailable(f"no node could serve the call within {tried_s:.1f} s: {failure}")
+
+
+def failed_retry(error: DwellError) -> DwellError:
+    """Returns the error to report for a mutation whose retry has failed with `error`.
+
+    Some errors leave the sequence number unused. An earlier attempt may then have taken effect, or may still do so.
+    """
+    if isinstance(error, Unauthenticated | PermissionDenied) or error.reason in ("UPGRADE_REQUIRED", "UNKNOWN_FIELD"):
+        return OutcomeUnknown(f"{error}; an earlier attempt may have taken effect")
+    return error
 
 
 def describe(address: str, error: grpc.aio.AioRpcError) -> str:

@@ -1,4 +1,4 @@
-"""The ordering of publishes after cancelled calls that are still in flight."""
+"""The ordering of publishes after cancelled mutations that may still take effect."""
 
 from __future__ import annotations
 
@@ -9,25 +9,25 @@ from dwell.errors import Unavailable
 
 
 class PublishFence:
-    """The attempts in flight that carry a cancelled call.
+    """The unanswered batches that carry or withdraw a cancelled call.
 
-    A batch continues for its other calls. Publishes wait for it, or a cancelled recall could remove a message that its
-    caller publishes next.
+    An attempt that has failed can still reach the log. Only the answer to a batch shows that its sequence numbers are
+    used up. Publishes wait for that, or a cancelled recall could remove a message that its caller publishes next.
     """
 
     def __init__(self) -> None:
-        self._attempts: set[asyncio.Future[None]] = set()
+        self._batches: set[asyncio.Future[None]] = set()
 
-    def add(self, attempt: asyncio.Future[None]) -> None:
-        """Makes later publishes wait until `attempt` is done."""
-        if attempt not in self._attempts:
-            self._attempts.add(attempt)
-            attempt.add_done_callback(self._attempts.discard)
+    def add(self, batch: asyncio.Future[None]) -> None:
+        """Makes later publishes wait until `batch` is done."""
+        if batch not in self._batches:
+            self._batches.add(batch)
+            batch.add_done_callback(self._batches.discard)
 
     async def wait(self, deadline: float) -> None:
-        """Waits for the attempts added so far. Raises `Unavailable` at `deadline`, a `time.monotonic` value."""
-        if not self._attempts:
+        """Waits for the batches added so far. Raises `Unavailable` at `deadline`, a `time.monotonic` value."""
+        if not self._batches:
             return
-        _, pending = await asyncio.wait(list(self._attempts), timeout=deadline - time.monotonic())
+        _, pending = await asyncio.wait(list(self._batches), timeout=deadline - time.monotonic())
         if pending:
             raise Unavailable("the publish timed out behind a cancelled recall or reschedule")

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Coroutine
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from dwell.errors import DwellError
-from dwell.v1 import inventory_pb2
+from dwell.v1 import inventory_pb2, messages_pb2
 from dwell.v1.methods import MUTATE_BATCH, RECALL, RESCHEDULE
-from dwell.wire.cluster import Cluster, Idempotency
+from dwell.wire.cluster import CallResult, Cluster, Idempotency
+from dwell.wire.failures import failed_retry
 from dwell.wire.method import Method
 from dwell.wire.producers import ProducerPool
 from dwell.wire.status import from_failure
@@ -26,29 +29,14 @@ _FIELDS = {RECALL.path: "recall", RESCHEDULE.path: "reschedule"}
 """The field of `BatchedMutation` for each method that can be batched."""
 
 
-class _Attempts:
-    """The successive attempts of one batch."""
-
-    def __init__(self) -> None:
-        self.current: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        """The future that is done once the current attempt has ended."""
-
-    def begin_next(self) -> None:
-        self.end()
-        self.current = asyncio.get_running_loop().create_future()
-
-    def end(self) -> None:
-        self.current.set_result(None)
-
-
 @dataclass(slots=True)
 class _Call:
     field: str
     request: Any
     """The request. Once the call is in a batch, this is the copy that each attempt sends."""
     response: asyncio.Future[inventory_pb2.MutationResponse]
-    attempts: _Attempts | None = None
-    """The attempts of the call's batch, once it is being sent."""
+    batch: asyncio.Task[None] | None = None
+    """The task that sends the call's batch, once it has started."""
 
 
 class Mutator:
@@ -85,8 +73,8 @@ class Mutator:
         except asyncio.CancelledError:
             # Withdraw the request, or a retry of its batch could change a message that the caller publishes next.
             call.request.ClearField("target")
-            if call.attempts:
-                self._cluster.fence.add(call.attempts.current)
+            if call.batch:
+                self._cluster.fence.add(call.batch)
             raise
 
     async def _send_alone(
@@ -97,8 +85,29 @@ class Mutator:
             with self._producers.next() as producer:
                 request.producer.CopyFrom(producer)
                 return (await self._cluster.call(method, request, Idempotency.IDEMPOTENT)).response
+        except asyncio.CancelledError:
+            if not self._cluster.closed:
+                self._in_flight += 1
+                self._cluster.fence.add(self._start(self._withdraw(request.producer)))
+            raise
         finally:
             self._finish_request()
+
+    async def _withdraw(self, producer: messages_pb2.ProducerSequence) -> None:
+        """Uses up the sequence number of a cancelled call."""
+        batch = inventory_pb2.MutateBatchRequest()
+        batch.mutations.add(recall=inventory_pb2.RecallRequest(producer=producer))
+        try:
+            with suppress(DwellError):
+                await self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT)
+        finally:
+            self._finish_request()
+
+    def _start(self, sending: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(sending)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
 
     def _finish_request(self) -> None:
         self._in_flight -= 1
@@ -115,46 +124,43 @@ class Mutator:
         self._waiting.clear()
 
         for start in starts:
-            task = asyncio.create_task(self._answer(calls[start : start + _BATCH_CALLS_MAX]))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self._start(self._answer(calls[start : start + _BATCH_CALLS_MAX]))
 
     async def _answer(self, calls: list[_Call]) -> None:
-        attempts = _Attempts()
         try:
-            for call, result in zip(calls, await self._send_batch(calls, attempts), strict=True):
+            sent = await self._send_batch(calls)
+            for call, result in zip(calls, sent.response.results, strict=True):
                 if call.response.done():
                     continue
                 if result.HasField("response"):
                     call.response.set_result(result.response)
                 else:
-                    call.response.set_exception(from_failure(result.refused))
+                    refusal = from_failure(result.refused)
+                    call.response.set_exception(failed_retry(refusal) if sent.repeated else refusal)
         except DwellError as error:
             for call in calls:
                 if not call.response.done():
                     call.response.set_exception(error)
         finally:
-            attempts.end()
             # Calls are left without a response only if this task was cancelled or has failed.
             for call in calls:
                 call.response.cancel()
             self._finish_request()
 
-    async def _send_batch(self, calls: list[_Call], attempts: _Attempts) -> list[inventory_pb2.BatchedResult]:
+    async def _send_batch(self, calls: list[_Call]) -> CallResult[inventory_pb2.MutateBatchResponse]:
         with self._producers.next() as producer:
             batch = inventory_pb2.MutateBatchRequest()
             for sequence, call in enumerate(calls, producer.sequence):
                 producer.sequence = sequence
                 call.request.producer.CopyFrom(producer)
                 call.request = getattr(batch.mutations.add(**{call.field: call.request}), call.field)
-                call.attempts = attempts
+                call.batch = asyncio.current_task()
 
-            sent = self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT, before_attempt=attempts.begin_next)
-            results = (await sent).response.results
+            sent = await self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT)
             # Unless the last request has succeeded, some numbers may be unused.
-            if not results[-1].HasField("response"):
+            if not sent.response.results[-1].HasField("response"):
                 producer.sequence = 0
-            return list(results)
+            return sent
 
 
 def _is_batchable(target: inventory_pb2.Target) -> bool:
