@@ -2,7 +2,7 @@
 //!
 //! The `log_throttle`, `write_gate` and `connection_limiter` modules are low-level building blocks. `connection`
 //! defines the [`Transport`] trait, which `tcp`, `tls` and `checksummed` implement. `keepalive` detects dead
-//! peers, and `channel` and `server` run gRPC over any transport.
+//! peers, and `channel`, `forwarding_channel` and `server` run gRPC over any transport.
 
 mod log_throttle;
 mod write_gate;
@@ -17,13 +17,18 @@ mod tcp;
 mod tls;
 mod checksummed;
 mod keepalive;
+mod metered_reads;
+mod incoming_body;
+mod outgoing_body;
 mod channel;
+mod forwarding_channel;
 mod server;
 
 pub use channel::{FRAME_BYTES_MAX, connect, connect_lazily};
 pub use checksummed::Checksummed;
 pub use connection::{CertificateName, Connection, Incoming, Remote, Transport};
 pub use connection_limiter::{ConnectionLimiter, ConnectionSlot, OnRefusal, source_network};
+pub use forwarding_channel::{ForwardingChannel, ForwardingOptions};
 pub use keepalive::{KeepAlive, LIBRARY_PING_TIMEOUT, Link, watched, watched_strictly};
 pub use labels::ConnectionLabels;
 pub use log_throttle::LogThrottle;

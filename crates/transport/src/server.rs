@@ -1,14 +1,5 @@
-//! The HTTP/2 server for gRPC.
-//!
-//! h2 keeps about 256 bytes for each frame that has not been read. To bound that memory, it closes a connection with
-//! too many small frames, although they fit into its flow control window. A stream of acknowledgements reaches that
-//! limit whenever its handler applies backpressure.
-//!
-//! This server therefore takes frames from h2 as they arrive, and opens the window only when the handler has read their
-//! bytes. It uses h2 directly, because hyper 1.12, on which tonic's server is built, cannot separate those two steps.
+//! The HTTP/2 server for gRPC. It uses h2 directly, so that each request can have an [`IncomingBody`].
 
-mod metered_reads;
-mod request_body;
 mod response;
 #[cfg(test)]
 mod tests;
@@ -28,15 +19,14 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Service, ServiceExt as _};
 
-use self::metered_reads::{MeteredReads, ReadAllowance};
-use self::request_body::RequestBody;
 use crate::connection::{Connection, Incoming};
+use crate::incoming_body::IncomingBody;
 use crate::keepalive::KeepAlive;
+use crate::metered_reads::{MeteredReads, ReadAllowance};
+use crate::outgoing_body::SEND_BUFFER_BYTES_MAX;
 
 /// The maximum size of a request's headers.
 const HEADER_LIST_BYTES_MAX: u32 = 16 * 1024;
-/// The amount of a response that may wait to be written before its body is polled again.
-const SEND_BUFFER_BYTES_MAX: usize = 400 * 1024;
 
 /// The HTTP/2 limits of each connection to a server.
 #[derive(Debug, Clone, Copy)]
@@ -125,7 +115,7 @@ async fn serve_connection(
                 Poll::Ready(Some((request, sender))) => {
                     let (mut head, stream) = request.into_parts();
                     head.extensions.insert(remote.clone());
-                    let (body, drain) = RequestBody::new(stream);
+                    let (body, drain) = IncomingBody::new(stream);
                     drains.push(drain);
                     Some((Request::from_parts(head, Body::new(body)), sender))
                 }

@@ -1,7 +1,4 @@
-//! Enforces client deadlines.
-//!
-//! tonic 0.14.9 also enforces the deadline of a forwarded call, but reports a timeout as a failure to connect to the
-//! leader. Clients expect DEADLINE_EXCEEDED, and many rely on that code for polling.
+//! Enforces client deadlines, for local and forwarded calls alike.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,9 +7,6 @@ use http::HeaderMap;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
-/// The margin subtracted from each deadline, so that the deadline always expires before tonic's own timeout.
-const DEADLINE_MARGIN: Duration = Duration::from_millis(1);
-
 /// An RPC deadline. It never expires if the client did not set a timeout.
 pub struct Deadline(Option<Sleep>);
 
@@ -20,7 +14,7 @@ impl Deadline {
     /// Computes the deadline from the `grpc-timeout` header and the current time.
     pub fn new(headers: &HeaderMap) -> Deadline {
         let time = headers.get("grpc-timeout").and_then(|value| parse(value.to_str().ok()?));
-        Deadline(time.map(|time| tokio::time::sleep(time.saturating_sub(DEADLINE_MARGIN))))
+        Deadline(time.map(tokio::time::sleep))
     }
 
     /// Returns the time at which the deadline expires, if there is one.

@@ -7,7 +7,6 @@ mod connection_pool;
 mod requests;
 
 use std::collections::HashMap;
-use std::error::Error;
 use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,17 +19,16 @@ use dwell_consensus::types::NodeAddress;
 use dwell_pools::{DeliveryMemory, Flow, Share, Shares};
 use dwell_proto::metadata;
 use dwell_proto::v1::{ErrorReason, Failure};
-use dwell_transport::{LIBRARY_PING_TIMEOUT, Transport, connect_lazily, watched_strictly};
+use dwell_transport::{ForwardingChannel, ForwardingOptions, Transport, watched_strictly};
 use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt as _};
+use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body_util::{BodyStream, StreamBody};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Status, TimeoutExpired};
-use tower::ServiceExt;
 
 use self::connection_pool::{Assignment, ConnectionPool};
 use self::requests::ForwardedRequests;
@@ -67,7 +65,7 @@ pub struct Forwarder {
     delivery_memory: DeliveryMemory,
     transport: Arc<dyn Transport>,
     /// A connection pool for each leader, keyed by peer address.
-    connections: Mutex<HashMap<String, ConnectionPool<Channel>>>,
+    connections: Mutex<HashMap<String, ConnectionPool<ForwardingChannel>>>,
     calls: Shares<Principal>,
     /// The flow control window of each forwarded RPC. It limits how many bytes the leader can send while the client is
     /// not reading.
@@ -96,26 +94,28 @@ impl Forwarder {
 
     /// Selects the connection over which this client's calls are forwarded to the leader. The connection is opened on
     /// first use and reconnects automatically.
-    fn assignment(&self, address: &NodeAddress, principal: &Principal) -> Result<Arc<Assignment<Channel>>, Status> {
+    fn assignment(
+        &self,
+        address: &NodeAddress,
+        principal: &Principal,
+    ) -> Result<Arc<Assignment<ForwardingChannel>>, Status> {
         let mut known = self.connections.lock();
         if let Some(connections) = known.get_mut(&address.peer) {
             return Ok(connections.assignment(principal));
         }
-        let endpoint = Endpoint::from_shared(format!("http://{}", address.peer)).map_err(|error| {
+        let authority: Authority = address.peer.parse().map_err(|error| {
             ErrorReason::Internal.status(format!("invalid leader address `{}`: {error}", address.peer))
         })?;
-        let endpoint = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(LIBRARY_PING_TIMEOUT)
-            // By default, h2 closes a connection after receiving 1024 frames for calls that were already cancelled. All
-            // other calls on the connection would then fail. The leader is trusted, so disable this limit.
-            .http2_max_local_error_reset_streams(None)
-            .initial_stream_window_size(self.window_bytes)
+        let options = ForwardingOptions {
+            connect_timeout: CONNECT_TIMEOUT,
+            ping_interval: PING_INTERVAL,
+            stream_window_bytes: self.window_bytes,
             // Make the connection window large enough for every call's stream window. Otherwise, slow readers could
             // fill it and block all other calls.
-            .initial_connection_window_size(self.calls.capacity() as u32 * self.window_bytes);
-        let connections = ConnectionPool::new(|| connect_lazily(&endpoint, &self.transport));
+            connection_window_bytes: self.calls.capacity() as u32 * self.window_bytes,
+        };
+        let connections =
+            ConnectionPool::new(|| ForwardingChannel::new(authority.clone(), self.transport.clone(), options));
         let members = self.cluster_view.members();
         known.retain(|peer, _| members.values().any(|member| member.peer == *peer));
         Ok(known.entry(address.peer.clone()).or_insert(connections).assignment(principal))
@@ -192,7 +192,7 @@ impl Forwarder {
             request = request.map(|body| Body::new(ForwardedRequests::new(body, stopping.clone())));
         }
         let response = tokio::select! {
-            response = assignment.connection().clone().oneshot(request) => response,
+            response = assignment.connection().call(request) => response,
             () = tenure.ended() => return unavailable("the leader changed during the call").into_http(),
             () = drained(drain.as_ref()), if returns_leases => return unavailable("this node is stopping").into_http(),
         };
@@ -203,20 +203,13 @@ impl Forwarder {
                     ..ForwardedResponse::new(accounted(body, flow), tenure, drain).at(slot, assignment)
                 })
             }),
-            Err(error) if call.named_node().is_some() => transport_status(&address.peer, &error, "").into_http(),
-            // Without a majority, no election replaces a leader that is gone.
-            Err(error) => transport_status(&address.peer, &error, &self.outage_suffix(call)).into_http(),
+            Err(error) => {
+                // Without a majority, no election replaces a leader that is gone.
+                let suffix = if call.named_node().is_some() { String::new() } else { self.outage_suffix(call) };
+                unavailable(format!("the node at {} did not respond: {error}{suffix}", address.peer)).into_http()
+            }
         }
     }
-}
-
-/// Converts the transport error of a forwarded call to a gRPC status. The error may be a timeout, because the
-/// connection to the leader also enforces the client's deadline and may detect the expiry first.
-fn transport_status(peer: &str, error: &(dyn Error + 'static), suffix: &str) -> Status {
-    if std::iter::successors(Some(error), |error| (*error).source()).any(|cause| cause.is::<TimeoutExpired>()) {
-        return crate::status::deadline_exceeded();
-    }
-    unavailable(format!("the node at {peer} did not respond: {error}{suffix}"))
 }
 
 /// Wraps a forwarded body so that its data counts against the memory limit until it is written to the socket. Reading
@@ -265,7 +258,7 @@ struct ForwardedResponse {
     /// may come from a deposed leader.
     returns_leases: bool,
     /// The call's concurrency slot and pooled connection, which are held until the response is dropped.
-    _slot: Option<(Share<Principal>, Arc<Assignment<Channel>>)>,
+    _slot: Option<(Share<Principal>, Arc<Assignment<ForwardingChannel>>)>,
 }
 
 impl ForwardedResponse {
@@ -275,7 +268,7 @@ impl ForwardedResponse {
     }
 
     /// Holds `slot` and `assignment` until the response is dropped.
-    fn at(self, slot: Share<Principal>, assignment: Arc<Assignment<Channel>>) -> ForwardedResponse {
+    fn at(self, slot: Share<Principal>, assignment: Arc<Assignment<ForwardingChannel>>) -> ForwardedResponse {
         ForwardedResponse { _slot: Some((slot, assignment)), ..self }
     }
 
@@ -342,28 +335,9 @@ impl http_body::Body for ForwardedResponse {
 
 #[cfg(test)]
 mod tests {
-    use http::Request;
     use http_body_util::BodyExt as _;
 
     use super::*;
-
-    fn request(path: &str) -> Request<Body> {
-        Request::builder().uri(path).body(Body::empty()).unwrap()
-    }
-
-    #[tokio::test]
-    async fn a_forwarding_timeout_is_not_reported_as_unavailable() {
-        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let leader = Endpoint::from_shared(format!("http://{}", silent.local_addr().unwrap())).unwrap();
-        let code = async |time: &'static str| {
-            let mut call = request("/dwell.v1.Messages/Receive");
-            call.headers_mut().insert("grpc-timeout", HeaderValue::from_static(time));
-            transport_status("leader", &leader.connect_lazy().oneshot(call).await.unwrap_err(), "").code()
-        };
-        assert_eq!(code("1m").await, tonic::Code::DeadlineExceeded);
-        drop(silent);
-        assert_eq!(code("1H").await, tonic::Code::Unavailable);
-    }
 
     #[tokio::test]
     async fn a_broken_forwarded_response_ends_with_unavailable() {

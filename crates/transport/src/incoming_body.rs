@@ -1,4 +1,11 @@
-//! Request bodies whose unread data takes about as much memory as it has bytes, however it was divided into frames.
+//! HTTP/2 bodies whose unread data takes about as much memory as it has bytes, however it was divided into frames.
+//!
+//! h2 keeps about 256 bytes for each frame that has not been read. To bound that memory, it closes a connection with
+//! too many small frames, although they fit into its flow control window. A stream of acknowledgements or
+//! confirmations reaches that limit whenever its reader applies backpressure.
+//!
+//! These bodies therefore take frames from h2 as they arrive, and open the window only when their bytes have been read.
+//! hyper 1.12, on which tonic's server and channel are built, cannot separate those two steps.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,11 +20,11 @@ use parking_lot::Mutex;
 /// The size below which frames are copied together, and at which such a chunk is complete.
 const CHUNK_BYTES: usize = 4 * 1024;
 
-/// The body of a request. Reading it opens the flow control window, which bounds its unread data.
-pub(super) struct RequestBody(Arc<Mutex<Inbound>>);
+/// The body of a received request or response. Reading it opens the flow control window, which bounds its unread data.
+pub(crate) struct IncomingBody(Arc<Mutex<Inbound>>);
 
-/// A future that moves a request's frames from h2 to its body. It ends with the data, or when the body is dropped.
-pub(super) struct Drain(Weak<Mutex<Inbound>>);
+/// A future that moves a stream's frames from h2 to its body. It ends with the data, or when the body is dropped.
+pub(crate) struct Drain(Weak<Mutex<Inbound>>);
 
 struct Inbound {
     stream: RecvStream,
@@ -35,17 +42,17 @@ struct Chunks {
     tail: BytesMut,
 }
 
-impl RequestBody {
+impl IncomingBody {
     /// Returns the body of `stream`, and the future that fills it.
-    pub fn new(stream: RecvStream) -> (RequestBody, Drain) {
+    pub fn new(stream: RecvStream) -> (IncomingBody, Drain) {
         let inbound = Inbound { stream, unread: Chunks::default(), drain: Some(Waker::noop().clone()), reader: None };
         let inbound = Arc::new(Mutex::new(inbound));
         let drain = Drain(Arc::downgrade(&inbound));
-        (RequestBody(inbound), drain)
+        (IncomingBody(inbound), drain)
     }
 }
 
-impl http_body::Body for RequestBody {
+impl http_body::Body for IncomingBody {
     type Data = Bytes;
     type Error = h2::Error;
 
@@ -129,7 +136,7 @@ impl Inbound {
 
 impl Drop for Inbound {
     fn drop(&mut self) {
-        // The response may go on for long, and the connection's other calls need the window.
+        // The other direction may go on for long, and the connection's other calls need the window.
         while let Some(data) = self.unread.pop() {
             self.open_window(data.len());
         }

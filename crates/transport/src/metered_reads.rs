@@ -8,11 +8,9 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-use crate::keepalive::KeepAlive;
-
 /// The number of bytes that a connection may still read. Clones share it, within the connection's task.
 #[derive(Clone)]
-pub(super) struct ReadAllowance {
+pub(crate) struct ReadAllowance {
     bytes: usize,
     left: Arc<AtomicUsize>,
 }
@@ -29,18 +27,18 @@ impl ReadAllowance {
 }
 
 /// A connection whose reads are pending, without a wakeup, while its [`ReadAllowance`] is used up.
-pub(super) struct MeteredReads {
-    inner: KeepAlive,
+pub(crate) struct MeteredReads<S> {
+    inner: S,
     allowance: ReadAllowance,
 }
 
-impl MeteredReads {
-    pub fn new(inner: KeepAlive, allowance: ReadAllowance) -> MeteredReads {
+impl<S> MeteredReads<S> {
+    pub fn new(inner: S, allowance: ReadAllowance) -> MeteredReads<S> {
         MeteredReads { inner, allowance }
     }
 }
 
-impl AsyncRead for MeteredReads {
+impl<S: AsyncRead + Unpin> AsyncRead for MeteredReads<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let MeteredReads { inner, allowance } = self.get_mut();
         let left = allowance.left.load(Ordering::Relaxed);
@@ -55,7 +53,7 @@ impl AsyncRead for MeteredReads {
     }
 }
 
-impl AsyncWrite for MeteredReads {
+impl<S: AsyncWrite + Unpin> AsyncWrite for MeteredReads<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(context, from)
     }
@@ -87,14 +85,13 @@ mod tests {
     use tokio::io::AsyncWriteExt as _;
 
     use super::*;
-    use crate::connection::Connection;
 
     #[tokio::test]
     async fn reading_stops_at_the_allowance_until_it_is_renewed() {
         let (near, mut far) = tokio::io::duplex(100);
         far.write_all(&[0; 15]).await.unwrap();
         let allowance = ReadAllowance::new(10);
-        let mut metered = MeteredReads::new(KeepAlive::server(Connection::new(near)), allowance.clone());
+        let mut metered = MeteredReads::new(near, allowance.clone());
         let mut read = || metered.read(&mut [0; 100]).now_or_never().map(Result::unwrap);
 
         assert_eq!([read(), read()], [Some(10), None]);
