@@ -23,7 +23,7 @@ use http::uri::{Authority, Scheme};
 use http::{Request, Response, Uri};
 use http_body::Body as _;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::AbortHandle;
+use tokio::task::JoinHandle;
 use tonic::body::Body;
 
 use crate::connection::{Connection, Transport};
@@ -37,6 +37,8 @@ const QUEUED_CALLS_MAX: usize = 1024;
 const HEADER_LIST_BYTES_MAX: u32 = 16 * 1024;
 /// The amount that h2 may read before its frames are moved to their bodies.
 const READ_ALLOWANCE_BYTES: usize = 64 * 1024;
+/// How long a request may go on after its response has ended or was dropped. Its last messages can still be sent then.
+const UPLOAD_GRACE: Duration = Duration::from_secs(1);
 
 /// The settings of a [`ForwardingChannel`].
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +78,9 @@ struct OpenConnection {
 /// A future that receives one response. It runs in the connection's task, between reads.
 type Download = BoxFuture<'static, ()>;
 
+/// The task that sends the body of one request. h2 cancels a stream only when this task and the response are both gone.
+type Upload = JoinHandle<Result<(), h2::Error>>;
+
 impl ForwardingChannel {
     /// Creates a channel to `authority`. Must be called within a tokio runtime.
     pub fn new(authority: Authority, transport: Arc<dyn Transport>, options: ForwardingOptions) -> ForwardingChannel {
@@ -84,7 +89,8 @@ impl ForwardingChannel {
         ForwardingChannel { calls }
     }
 
-    /// Sends `request` and waits for the headers of its response. Dropping the future cancels the call.
+    /// Sends `request` and waits for the headers of its response. Dropping the future or the response cancels the
+    /// call.
     ///
     /// # Errors
     /// Fails if the server cannot be reached, or if the connection or the stream ends before the response begins.
@@ -112,10 +118,7 @@ impl Dispatcher {
     }
 
     /// Opens a stream for `request`, and spawns the task that sends its body, if it has one.
-    async fn start(
-        &mut self,
-        request: Request<Body>,
-    ) -> io::Result<(&OpenConnection, ResponseFuture, Option<AbortHandle>)> {
+    async fn start(&mut self, request: Request<Body>) -> io::Result<(&OpenConnection, ResponseFuture, Option<Upload>)> {
         let (mut head, body) = request.into_parts();
         let mut uri = head.uri.into_parts();
         uri.scheme = Some(Scheme::HTTP);
@@ -128,7 +131,7 @@ impl Dispatcher {
         let sent = open.sender.clone().send_request(Request::from_parts(head, ()), is_complete);
         let (response, stream) = sent.map_err(io::Error::other)?;
 
-        let upload = (!is_complete).then(|| tokio::spawn(send_body(body, stream)).abort_handle());
+        let upload = (!is_complete).then(|| tokio::spawn(send_body(body, stream)));
         Ok((open, response, upload))
     }
 
@@ -221,19 +224,18 @@ async fn ping(pings: Option<PingPong>, interval: Duration) {
     }
 }
 
-/// Passes `response` to the caller, and then fills its body.
-async fn download(response: ResponseFuture, upload: Option<AbortHandle>, mut reply: Reply) {
+/// Passes `response` to the caller, fills its body, and then stops `upload`.
+async fn download(response: ResponseFuture, upload: Option<Upload>, mut reply: Reply) {
     let response = tokio::select! {
-            biased;
-            () = reply.closed() => {
-                // h2 cancels the stream when its last handle is dropped.
-                if let Some(upload) = upload {
-    upload.abort();
-    }
-                return;
+        biased;
+        () = reply.closed() => {
+            if let Some(upload) = upload {
+                upload.abort();
             }
-            response = response => response,
-        };
+            return;
+        }
+        response = response => response,
+    };
 
     match response {
         Ok(response) => {
@@ -243,6 +245,14 @@ async fn download(response: ResponseFuture, upload: Option<AbortHandle>, mut rep
             drain.await;
         }
         Err(error) => drop(reply.send(Err(io::Error::other(error)))),
+    }
+
+    // A server whose responses are not read may stop reading requests. The upload would then wait for the window
+    // forever, and never notice that its body has failed.
+    if let Some(mut upload) = upload
+        && tokio::time::timeout(UPLOAD_GRACE, &mut upload).await.is_err()
+    {
+        upload.abort();
     }
 }
 

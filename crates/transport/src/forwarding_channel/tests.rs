@@ -153,6 +153,24 @@ async fn a_call_is_cancelled_with_its_future_or_its_request_body() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dropped_response_cancels_a_call_whose_request_waits_for_the_window() {
+    let mut fixture = Fixture::new();
+    let endless = stream::repeat_with(|| Ok::<_, Status>(Frame::data(Bytes::from_static(&[0; 1000]))));
+    let call = fixture.call(Body::new(StreamBody::new(endless)));
+    let mut server = fixture.accept().await;
+    let (_request, mut sender) = server.next_call().await;
+    let mut stream = sender.send_response(Response::new(()), false).unwrap();
+    let mut reset = || poll_fn(|context| stream.poll_reset(context)).now_or_never().map(Result::unwrap);
+
+    drop(call.await.unwrap().unwrap());
+    idle().await;
+    assert_eq!(reset(), None, "the last requests must get time to be sent");
+
+    tokio::time::sleep(2 * UPLOAD_GRACE).await;
+    assert_eq!(reset(), Some(Reason::CANCEL));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_server_that_shuts_down_finishes_its_calls_while_new_ones_reconnect() {
     let mut fixture = Fixture::new();
     let first = fixture.call(Body::empty());
