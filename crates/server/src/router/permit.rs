@@ -24,7 +24,8 @@ pub struct Permit {
     /// Whether to send the response without revalidating the caller's credentials. This ensures that users who modify
     /// their own account still receive the result.
     pub(super) changes_users: bool,
-    /// Whether the call is a stream or a long poll, which revoked credentials end with `UNAUTHENTICATED`.
+    /// Whether the call is a publish or consume stream or a long poll, which revoked credentials end with
+    /// `UNAUTHENTICATED`.
     pub(super) is_long_lived: bool,
 }
 
@@ -60,8 +61,10 @@ impl Permit {
         MessageStream::new(futures::stream::poll_fn(move |context| {
             let Some(responses) = &mut open else { return Poll::Ready(None) };
             let next = match responses.poll_next_unpin(context) {
-                Poll::Ready(next) => next.map(|response| permit.check().and(response)),
-                Poll::Pending => Some(Err(std::task::ready!(revoked.poll_unpin(context)))),
+                Poll::Ready(next) => {
+                    next.map(|response| permit.check().map_err(|status| permit.interruption(status)).and(response))
+                }
+                Poll::Pending => Some(Err(permit.interruption(std::task::ready!(revoked.poll_unpin(context))))),
             };
             if !matches!(next, Some(Ok(_))) {
                 open = None;
