@@ -102,6 +102,11 @@ async fn an_attempt_that_arrives_after_its_retry_or_withdrawal_has_no_effect() {
     let alone = v1::RecallRequest { target: target("q", "b"), producer: Some(numbered(2)) };
     client.inventory.recall(alone).await.unwrap_err();
     assert_eq!(client.describe("q").await.counts.unwrap().scheduled, 2);
+
+    for (sequence, reason) in [(1, ErrorReason::SequenceReused), (4, ErrorReason::SequenceGap)] {
+        let refused = Request::Recall(v1::RecallRequest { target: None, producer: Some(numbered(sequence)) });
+        assert_eq!(send(&mut client, batch_of([refused])).await, [Err(reason)]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
