@@ -296,6 +296,21 @@ async fn pruning_keeps_a_base_and_the_log_after_it() {
 }
 
 #[tokio::test]
+async fn the_chunks_of_a_base_that_expires_during_an_upload_are_deleted_after_it() {
+    let (repository, archive, _) = archived().await;
+    add_base(&archive, 1, 4, false).await;
+    report(&archive, 7, 75).await;
+
+    let mut writer = archive.begin_base(1).await.unwrap();
+    let uploaded = base(&mut writer, 1, 7).await;
+    assert!(archive.prune(1, Duration::ZERO).await.unwrap().deferred);
+    archive.commit_base(writer, uploaded, false).await.unwrap();
+
+    assert_eq!(archive.prune(1, DAY).await.unwrap(), Pruned::default());
+    repository.verify(None, any_chunk).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_deleted_namespace_can_be_restored_until_its_retention_ends() {
     // Unlike the store in memory, a directory keeps empty folders.
     let (repository, _root) = directory().await;
