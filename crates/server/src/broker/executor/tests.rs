@@ -58,6 +58,19 @@ impl Fixture {
         std::iter::from_fn(|| self.executor.read_permit(Consistency::Stale).now_or_never()?.ok()).collect()
     }
 
+    /// Keeps the state machine from serving reads and probes until the result is awaited.
+    fn stall_state_machine(&self) -> impl Future<Output = ()> {
+        let (resume, resumed) = std::sync::mpsc::channel::<()>();
+        let reads = self.executor.group().reads();
+        let mut stalled = Box::pin(reads.read_rows(Consistency::Stale, move |_, _| resumed.recv().is_ok()));
+        assert!((&mut stalled).now_or_never().is_none());
+
+        async move {
+            resume.send(()).unwrap();
+            assert!(stalled.await.unwrap());
+        }
+    }
+
     async fn describe(&self) {
         let request = v1::DescribeQueueRequest { queue: "q".into(), ..Default::default() };
         let described = timeout(TIMEOUT, self.queues.describe_queue(&self.call, request)).await;
@@ -124,10 +137,7 @@ async fn a_timeout_during_a_prefetch_names_the_disk() {
     let mut fixture = Fixture::start().await;
     fixture.executor.prefetch_timeout = Duration::from_millis(1);
     let group = fixture.executor.group();
-    // Probes wait behind this read.
-    let (resume, resumed) = std::sync::mpsc::channel::<()>();
-    let mut stalled = Box::pin(group.reads().read_rows(Consistency::Stale, move |_, _| resumed.recv().is_ok()));
-    assert!((&mut stalled).now_or_never().is_none());
+    let stall = fixture.stall_state_machine();
 
     let command = Command::MutateById(MutateById { queue: "q".into(), message_id: "a".into(), ..Default::default() });
     let alone = fixture.executor.commit(command.clone()).await.unwrap_err();
@@ -137,8 +147,7 @@ async fn a_timeout_during_a_prefetch_names_the_disk() {
         assert!(status.message().contains("from disk"), "{status}");
     }
 
-    resume.send(()).unwrap();
-    assert!(stalled.await.unwrap());
+    stall.await;
     group.stop().await;
 }
 
@@ -154,8 +163,10 @@ async fn describing_a_queue_does_not_wait_for_a_backlog_of_message_reads() {
     let mut backlog: Vec<_> =
         (0..20).map(|_| Box::pin(inventory.get_message(&fixture.call, request.clone()))).collect();
     // A read that is not polled again keeps its permit or its place in the wait queue.
-    backlog.retain_mut(|read| read.now_or_never().is_none());
-    assert!(!backlog.is_empty());
+    let stall = fixture.stall_state_machine();
+    assert!(backlog.iter_mut().all(|read| read.now_or_never().is_none()));
+    stall.await;
+
     fixture.describe().await;
     fixture.executor.group().stop().await;
 }
@@ -207,10 +218,7 @@ async fn a_pipeline_keeps_its_order_while_commands_are_prefetched() {
 async fn dropping_a_pipeline_discards_the_commands_that_wait_for_a_prefetch() {
     let fixture = Fixture::start().await;
     let group = fixture.executor.group();
-    // Probes wait behind this read.
-    let (resume, resumed) = std::sync::mpsc::channel::<()>();
-    let mut stalled = Box::pin(group.reads().read_rows(Consistency::Stale, move |_, _| resumed.recv().is_ok()));
-    assert!((&mut stalled).now_or_never().is_none());
+    let stall = fixture.stall_state_machine();
 
     let mut pipeline = group.pipeline(FairnessKey::default());
     let mut pending = Vec::new();
@@ -224,7 +232,6 @@ async fn dropping_a_pipeline_discards_the_commands_that_wait_for_a_prefetch() {
         let reply = timeout(TIMEOUT, reply.wait()).await;
         assert!(reply.expect("the command should not wait for its probe").is_err());
     }
-    resume.send(()).unwrap();
-    assert!(stalled.await.unwrap());
+    stall.await;
     group.stop().await;
 }
