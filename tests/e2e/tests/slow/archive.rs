@@ -243,7 +243,7 @@ async fn entries_purged_before_their_upload_are_reported_as_a_gap() {
     publish_and_purge(&cluster).await;
     cluster.restart(&settings).await.unwrap();
     assert_eq!(ranges(archive.path()).await, 2);
-    assert!(has_metric(&cluster.nodes()[0], "dwell_archive_gaps_total 1").await);
+    until("the gap is counted", async || has_metric(&cluster.nodes()[0], "dwell_archive_gaps_total 1").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
