@@ -161,7 +161,7 @@ impl Archive {
     }
 
     /// Completes the upload of a base. With `after_gap`, the log restarts at the base's position, and no segment may be
-    /// appended there until this call has succeeded. Otherwise, the call also deletes unused chunks.
+    /// appended there until this call has succeeded.
     ///
     /// # Errors
     /// Fails with [`Error::Diverged`] if the archive has another history at that position.
@@ -184,12 +184,6 @@ impl Archive {
             self.objects.put(&name, ArchivedBase { after_gap, before_gap, ..stored }.encode_to_vec().into()).await?;
         }
         lock.release().await;
-
-        // Pruning cannot delete chunks during an upload, and may coincide with every one. After a gap, the log must not
-        // wait for this. An error is left for the next pruning to report.
-        if !after_gap {
-            let _ = self.sweep(group_id, &mut Pruned::default()).await;
-        }
         Ok(())
     }
 
@@ -263,7 +257,9 @@ impl Archive {
     }
 
     /// Deletes the chunks that none of a group's bases uses, unless a base is being uploaded.
-    async fn sweep(&self, group_id: u64, pruned: &mut Pruned) -> Result<()> {
+    ///
+    /// [`Self::prune`] includes this step, but may coincide with every upload. Call this after each one too.
+    pub async fn sweep(&self, group_id: u64, pruned: &mut Pruned) -> Result<()> {
         pruned.sweep(&self.objects, &names::group(group_id), || self.used_chunks(group_id)).await
     }
 

@@ -305,6 +305,7 @@ async fn the_chunks_of_a_base_that_expires_during_an_upload_are_deleted_after_it
     let uploaded = base(&mut writer, 1, 7).await;
     assert!(archive.prune(1, Duration::ZERO).await.unwrap().deferred);
     archive.commit_base(writer, uploaded, false).await.unwrap();
+    archive.sweep(1, &mut Pruned::default()).await.unwrap();
 
     assert_eq!(archive.prune(1, DAY).await.unwrap(), Pruned::default());
     repository.verify(None, any_chunk).await.unwrap();

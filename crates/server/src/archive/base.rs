@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_backup::{Archive, Base, ChunkWriter, Head};
+use dwell_backup::{Archive, Base, ChunkWriter, Head, Pruned};
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::backup::export;
 use dwell_consensus::maintenance::committed_log;
@@ -63,7 +63,7 @@ pub async fn commit_creation(
     Ok(archive.commit_creation(base).await?)
 }
 
-/// Adds a base to a group whose log is being archived meanwhile.
+/// Adds a base to a group whose log is being archived meanwhile, and deletes the chunks that have expired since.
 pub async fn renew(context: Arc<Context>, archive: Arc<Archive>, group: Group, namespace: String) {
     let renewing = async {
         let _permit = context.renewals.acquire().await;
@@ -79,6 +79,8 @@ pub async fn renew(context: Arc<Context>, archive: Arc<Archive>, group: Group, n
     context.progress.report(Task::Base(group.group_id), error);
     if has_failed {
         tokio::time::sleep(context.interval * RETRY_INTERVALS).await;
+    } else if let Err(error) = archive.sweep(group.group_id, &mut Pruned::default()).await {
+        context.progress.report(Task::Retention, Some(error.into()));
     }
 }
 
