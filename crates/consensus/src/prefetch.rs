@@ -19,6 +19,7 @@ use dwell_storage::state::{CacheLoader, CacheMiss, StateStore};
 use futures::future::join_all;
 
 pub(crate) use self::pool::PrefetchPool;
+use self::pool::USER_THREADS_MAX;
 use self::sampler::Sampler;
 use crate::runtime::blocking;
 use crate::types::FairnessKey;
@@ -122,10 +123,14 @@ impl Prefetcher {
         mut lookups: Vec<Lookup>,
         run_probe: &impl Fn(Vec<Lookup>) -> F,
     ) -> bool {
+        // With more threads than that, a window would have to wait for those of another.
+        let window_count = lookups.len().div_ceil(WINDOW_LOOKUPS_MAX);
+        let threads = (USER_THREADS_MAX / window_count.max(1)).max(1);
+
         let mut windows = Vec::new();
         while !lookups.is_empty() {
             let window = lookups.split_off(lookups.len().saturating_sub(WINDOW_LOOKUPS_MAX));
-            windows.push(self.load_window(key, window, run_probe));
+            windows.push(self.load_window(key, window, threads, run_probe));
         }
         join_all(windows).await.contains(&true)
     }
@@ -134,6 +139,7 @@ impl Prefetcher {
         &self,
         key: FairnessKey,
         mut lookups: Vec<Lookup>,
+        threads: usize,
         run_probe: &impl Fn(Vec<Lookup>) -> F,
     ) -> bool {
         let Some(kind) = lookups.first().map(Lookup::kind) else { return false };
@@ -161,9 +167,9 @@ impl Prefetcher {
             for miss in misses {
                 loaded.insert(miss.clone());
                 let loader = self.loader.clone();
-                loads.push(self.pool.run(FairnessKey::named((key, kind)), move || loader.load(&miss)));
+                loads.push(move || loader.load(&miss));
             }
-            join_all(loads).await;
+            self.pool.run_all(FairnessKey::named((key, kind)), loads, threads).await;
         }
         !loaded.is_empty()
     }

@@ -3,12 +3,15 @@
 use std::sync::{Arc, OnceLock};
 
 use dwell_pools::Shares;
+use futures::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::types::FairnessKey;
 
 /// The maximum number of concurrent reads. One user can perform half of them.
 const THREADS_MAX: usize = 32;
+/// The number of threads that a user gets while nobody else reads.
+pub(super) const USER_THREADS_MAX: usize = THREADS_MAX / 2;
 
 /// A pool of threads that users share fairly. Threads start on demand and end when idle. Clones share the pool.
 #[derive(Clone)]
@@ -29,8 +32,27 @@ impl Default for PrefetchPool {
 }
 
 impl PrefetchPool {
+    /// Divides `reads` among at most `threads` threads, and waits for them.
+    ///
+    /// A thread performs all of its reads in turn. If the caller's task had to start each one, every read would wait
+    /// for the scheduler twice, which on a busy machine takes much longer than the disk.
+    pub(super) async fn run_all<R: FnOnce() + Send + 'static>(
+        &self,
+        key: FairnessKey,
+        mut reads: Vec<R>,
+        threads: usize,
+    ) {
+        let reads_per_thread = reads.len().div_ceil(threads);
+        let mut running = Vec::new();
+        while !reads.is_empty() {
+            let part = reads.split_off(reads.len().saturating_sub(reads_per_thread));
+            running.push(self.run(key, move || part.into_iter().for_each(|read| read())));
+        }
+        join_all(running).await;
+    }
+
     /// Waits for a thread, and runs `read` on it. If the future is dropped while it waits, `read` does not run.
-    pub async fn run(&self, key: FairnessKey, read: impl FnOnce() + Send + 'static) {
+    async fn run(&self, key: FairnessKey, read: impl FnOnce() + Send + 'static) {
         let slot = self.slots.wait_for(key, 1).await;
         let start = || Builder::new_current_thread().max_blocking_threads(THREADS_MAX).thread_name("prefetch").build();
         let Some(runtime) = self.threads.0.get_or_init(|| start().ok()) else { return };
@@ -55,10 +77,33 @@ impl Drop for Threads {
 
 #[cfg(test)]
 mod tests {
-    use futures::future::join_all;
+    use std::sync::mpsc;
+
     use parking_lot::RwLock;
 
     use super::*;
+
+    #[test]
+    fn reads_continue_while_their_caller_is_not_scheduled() {
+        const READS: usize = 10 * THREADS_MAX;
+        let pool = PrefetchPool::default();
+        let disk = Arc::new(RwLock::new(()));
+        let stall = disk.write();
+        let (done, finished) = mpsc::channel();
+        let reads = (0..READS).map(move |_| done.clone()).map(|done| {
+            let disk = disk.clone();
+            move || {
+                drop(disk.read());
+                done.send(()).unwrap();
+            }
+        });
+
+        // The future is polled once, and dropped with any reads that it has not started.
+        let running = pool.run_all(FairnessKey::named("ann"), reads.collect(), USER_THREADS_MAX);
+        assert!(futures::FutureExt::now_or_never(running).is_none());
+        drop(stall);
+        assert_eq!(finished.iter().count(), READS);
+    }
 
     #[test]
     fn the_stalled_reads_of_one_user_leave_threads_for_another() {
@@ -70,7 +115,7 @@ mod tests {
             pool.run(FairnessKey::named("eve"), move || drop(disk.read()))
         })));
         assert!(futures::FutureExt::now_or_never(&mut stalled).is_none());
-        assert_eq!(pool.slots.used(), THREADS_MAX / 2);
+        assert_eq!(pool.slots.used(), USER_THREADS_MAX);
 
         futures::executor::block_on(pool.run(FairnessKey::named("ann"), || {}));
         drop(stall);
