@@ -614,13 +614,13 @@ tests:
   - interval: 15s
     input_series:
       - series: 'dwell_raft_snapshot_index{job="dwell", cluster="fires", instance="1"}'
-        values: 90000+0x80
+        values: 700000+0x80
       - series: 'dwell_raft_purged_index{job="dwell", cluster="fires", instance="1"}'
         values: 38000+0x80
       - series: 'dwell_raft_snapshot_index{job="dwell", cluster="holds", instance="1"}'
-        values: 90000+0x80
+        values: 700000+0x80
       - series: 'dwell_raft_purged_index{job="dwell", cluster="holds", instance="1"}'
-        values: 88000+0x80
+        values: 200000+0x80
     promql_expr_test:
       - expr: ALERTS{alertname="DwellLogNotPurged", alertstate="firing"}
         eval_time: 14m45s

@@ -240,6 +240,7 @@ impl Group {
             .with_log_retention(retention.clone())
             .with_accepted_loss(gate.accepted_loss().clone());
         config.enable_elect = !is_recovering;
+        let built_snapshots = state_machine.built_snapshots();
         let raft = Raft::new(node_id, Arc::new(config), network.clone(), log.clone(), state_machine)
             .await
             .map_err(|error| GroupError::Raft(error.to_string()))?;
@@ -260,7 +261,8 @@ impl Group {
         tasks.spawn(membership::complete_changes(raft.clone(), leadership.clone()));
 
         let reads = Reads::new(raft.clone(), prefetcher);
-        let purges = Purges::new(raft.clone(), &options.raft);
+        let purges = Purges::new(raft.clone(), built_snapshots, &options.raft);
+        tasks.spawn(purges.clone().run());
         let view = MemberView::new(raft.clone(), leadership.clone(), timers.clone());
         let health = MemberHealth::new(
             raft.clone(),

@@ -1,6 +1,6 @@
 //! Prevents a leader from purging its log during a slow snapshot transfer.
 //!
-//! openraft purges the log after each new snapshot, even if a follower is still receiving an older one. That follower
+//! The log is purged after each new snapshot, even if a follower is still receiving an older one. That follower
 //! must then start over with the new snapshot, so it would never catch up if a transfer took longer than the interval
 //! between snapshots. A long transfer therefore postpones the next snapshot, unless an operator explicitly requests one
 //! or the node's log has grown [far beyond its limit](crate::maintenance::reclaim).

@@ -25,8 +25,8 @@ pub struct RaftOptions {
     /// The log size, in bytes, that triggers a snapshot. Entries vary in size, so limiting their number is not enough
     /// to bound the size of the log.
     pub snapshot_log_bytes: u64,
-    /// The number of log entries to retain even though a snapshot covers them. A follower can catch up from these
-    /// entries after a brief outage.
+    /// The number of log entries to retain even though a snapshot covers them, for each 64 MiB of the snapshot. A
+    /// follower can catch up from these entries after an outage.
     pub snapshot_log_entries_kept: u64,
     /// The time after which a stalled snapshot transfer is restarted.
     pub snapshot_stall_timeout: Duration,
@@ -94,7 +94,7 @@ pub fn raft_config(options: &RaftOptions) -> Result<Config, ConfigError> {
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_log_entries),
         // See `super::purges`.
-        max_in_snapshot_log_to_keep: if options.is_archived { u64::MAX } else { options.snapshot_log_entries_kept },
+        max_in_snapshot_log_to_keep: u64::MAX,
         // There is no need to batch purges. A purge is cheap, because it only writes a marker to the log. It also
         // covers many entries already, because it only runs after a snapshot.
         purge_batch_size: 1,

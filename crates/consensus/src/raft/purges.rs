@@ -1,31 +1,63 @@
-//! Purges a group's log, except for the entries that the archive lacks.
+//! Purges a group's log. openraft never does so by itself, because it could only keep a fixed number of entries.
 //!
-//! In an archived group, openraft never purges by itself. The unarchived entries therefore stay part of the Raft log,
-//! and a follower that was away catches up from them. A snapshot would replace its log, so a few failovers during an
-//! outage of the store would leave no replica with the entries.
+//! Two kinds of entries stay although a snapshot covers them, so that a follower that was away catches up from the log:
+//!
+//! - The newest entries. Their number grows with the snapshot, whose transfer they save.
+//! - Those that the archive lacks. A snapshot would replace the follower's log, so a few failovers during an outage of
+//!   the store would leave no replica with the entries.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::handle::Raft;
 use super::options::RaftOptions;
+use super::state_machine::BuiltSnapshot;
 use crate::types::LogId;
+
+/// The snapshot size for which `snapshot_log_entries_kept` entries are kept. Sending this much takes about a second,
+/// and so does applying the default number of entries.
+const SNAPSHOT_BYTES_UNIT: u64 = 64 << 20;
+/// The most entries that are kept because of a snapshot's size. It bounds the memory of the log's index.
+const ENTRIES_KEPT_MAX: u64 = 500_000;
 
 /// The handle for purging one replica's log. Purges complete in the background, and do nothing once Raft has stopped.
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Purges {
     raft: Raft,
+    built: watch::Receiver<BuiltSnapshot>,
     plan: Arc<Mutex<Plan>>,
 }
 
 impl Purges {
-    pub(crate) fn new(raft: Raft, options: &RaftOptions) -> Purges {
-        Purges { raft, plan: Arc::new(Mutex::new(Plan::new(options))) }
+    pub(crate) fn new(raft: Raft, built: watch::Receiver<BuiltSnapshot>, options: &RaftOptions) -> Purges {
+        Purges { raft, built, plan: Arc::new(Mutex::new(Plan::new(options))) }
+    }
+
+    /// Purges the log behind the current snapshot and each new one, until Raft stops.
+    pub(crate) async fn run(mut self) {
+        let mut metrics = self.raft.data_metrics();
+        loop {
+            let built = *self.built.borrow_and_update();
+            let known_index = self.indexes().snapshot;
+            self.request(0).await;
+
+            // openraft learns of a snapshot after it is built, and never of one that was only renewed.
+            let is_running = tokio::select! {
+                biased;
+                changed = self.built.changed() => changed.is_ok(),
+                changed = metrics.wait_until(|metrics| index_of(metrics.snapshot) > known_index),
+                    if known_index < built.index => changed.is_ok(),
+            };
+            if !is_running {
+                return;
+            }
+        }
     }
 
     /// Purges the entries up to `index` that a snapshot covers. Those that the archive lacks follow once it has them.
@@ -63,11 +95,11 @@ impl Purges {
     fn indexes(&self) -> Indexes {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
         Indexes {
-            purged: index(metrics.purged),
-            snapshot: index(metrics.snapshot),
-            applied: index(metrics.last_applied),
+            purged: index_of(metrics.purged),
+            snapshot: index_of(metrics.snapshot),
+            applied: index_of(metrics.last_applied),
+            snapshot_bytes: self.built.borrow().bytes,
         }
     }
 
@@ -80,18 +112,24 @@ impl Purges {
     }
 }
 
+fn index_of(log_id: Option<LogId>) -> u64 {
+    log_id.map_or(0, |log_id| log_id.index)
+}
+
 /// The last entries that are purged, covered by a snapshot and applied.
 #[derive(Clone, Copy)]
 struct Indexes {
     purged: u64,
     snapshot: u64,
     applied: u64,
+    /// The size of the snapshot.
+    snapshot_bytes: u64,
 }
 
 /// The decision of how far to purge. Each method that changes it returns the index to purge through now, if any.
 struct Plan {
-    /// The number of entries that stay behind each snapshot. `None` if openraft purges after snapshots by itself.
-    entries_kept: Option<u64>,
+    /// The number of entries that stay behind a small snapshot.
+    entries_kept: u64,
     /// The first entry that the archive lacks.
     kept_from: u64,
     requested: u64,
@@ -103,7 +141,7 @@ struct Plan {
 impl Plan {
     fn new(options: &RaftOptions) -> Plan {
         Plan {
-            entries_kept: options.is_archived.then_some(options.snapshot_log_entries_kept),
+            entries_kept: options.snapshot_log_entries_kept,
             kept_from: if options.is_archived { 0 } else { u64::MAX },
             requested: 0,
             triggered: 0,
@@ -132,13 +170,15 @@ impl Plan {
     }
 
     fn is_deferred(&self, indexes: Indexes) -> bool {
-        self.wanted(indexes) > self.triggered.max(indexes.purged)
+        let wanted = self.wanted(indexes);
+        wanted >= self.kept_from && wanted > self.triggered.max(indexes.purged)
     }
 
     /// Returns how far the log would be purged without an archive.
     fn wanted(&self, indexes: Indexes) -> u64 {
-        let behind_snapshot = self.entries_kept.map_or(0, |kept| indexes.snapshot.saturating_sub(kept));
-        behind_snapshot.max(self.requested)
+        let for_size = self.entries_kept.saturating_mul(indexes.snapshot_bytes / SNAPSHOT_BYTES_UNIT);
+        let kept = for_size.min(ENTRIES_KEPT_MAX).max(self.entries_kept);
+        indexes.snapshot.saturating_sub(kept).max(self.requested)
     }
 }
 
@@ -151,7 +191,17 @@ mod tests {
     }
 
     fn with_purged(purged: u64) -> Indexes {
-        Indexes { purged, snapshot: 50, applied: 60 }
+        Indexes { purged, snapshot: 50, applied: 60, snapshot_bytes: 0 }
+    }
+
+    #[test]
+    fn more_entries_stay_behind_a_larger_snapshot_unless_a_purge_is_requested() {
+        let snapshot = 2 * ENTRIES_KEPT_MAX;
+        let with_bytes = |snapshot_bytes| Indexes { purged: 0, snapshot, applied: snapshot, snapshot_bytes };
+        let kept = |bytes| snapshot - plan(false).request(0, with_bytes(bytes)).unwrap();
+        assert_eq!([0, 50 * SNAPSHOT_BYTES_UNIT, u64::MAX].map(kept), [10, 500, ENTRIES_KEPT_MAX]);
+
+        assert_eq!(plan(false).request(snapshot, with_bytes(u64::MAX)), Some(snapshot));
     }
 
     #[test]
@@ -172,7 +222,7 @@ mod tests {
     fn without_an_archive_no_purge_is_deferred() {
         let mut plan = plan(false);
         assert_eq!(plan.request(55, with_purged(0)), Some(50));
-        assert!(!plan.is_deferred(Indexes { snapshot: 60, ..with_purged(0) }));
+        assert!(!plan.is_deferred(Indexes { snapshot: 70, ..with_purged(0) }));
     }
 
     #[tokio::test(start_paused = true)]

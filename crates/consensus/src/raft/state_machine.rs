@@ -45,6 +45,7 @@ use openraft::storage::{
 };
 use openraft::{EntryPayload, LogIdOptionExt as _, OptionalSend, RaftLogReader as _, RaftSnapshotBuilder};
 use prometheus::Registry;
+use tokio::sync::watch;
 
 use self::snapshot_builder::{SnapshotOfState, applied_meta, snapshot_meta};
 use super::codec::{Owner, encode_applied, with_log_hash, with_owner};
@@ -60,6 +61,7 @@ use crate::types::{GroupId, LogId, Replies, SnapshotMeta, StoredMembership, Type
 pub use digests::PendingDigest;
 
 pub(crate) use disk_full::DiskFullRetry;
+pub(crate) use snapshot_builder::BuiltSnapshot;
 pub use snapshot_builder::SnapshotBuilder;
 
 /// Chunks of log entries up to this size are applied directly on the async worker thread even while the store is
@@ -97,6 +99,7 @@ pub struct StateMachine {
     metrics: StateMachineMetrics,
     digests: Digests,
     retention: LogRetention,
+    built: watch::Sender<BuiltSnapshot>,
     disk_full: DiskFullRetry,
     lookahead: Lookahead,
     disk_waits: DiskWaits,
@@ -122,8 +125,10 @@ impl StateMachine {
         let history = LeaderHistory::decode(&record)?;
         let log_hash = HashedLogId::of_applied(&record)?.hash;
         let machine = Machine::open_supporting(&store, store.resources().newest_format()).map_err(io::Error::other)?;
+        let built = watch::Sender::default();
         if let Some(snapshot) = store.current_snapshot() {
             metrics.set_snapshot_bytes(snapshot.length());
+            built.send_replace(BuiltSnapshot::of(&snapshot)?);
         }
         observer.replaced(&machine);
         Ok(StateMachine {
@@ -139,6 +144,7 @@ impl StateMachine {
             metrics,
             digests,
             retention: LogRetention::default(),
+            built,
             disk_full: DiskFullRetry::default(),
             owner: None,
         })
@@ -164,6 +170,11 @@ impl StateMachine {
     /// because the disk is full.
     pub(crate) fn with_snapshot_policy(self, retention: LogRetention, disk_full: DiskFullRetry) -> StateMachine {
         StateMachine { retention, disk_full, ..self }
+    }
+
+    /// Subscribes to the snapshots that this state machine builds.
+    pub(crate) fn built_snapshots(&self) -> watch::Receiver<BuiltSnapshot> {
+        self.built.subscribe()
     }
 
     /// Returns whether any log entry has been applied. Returns `false` for a replica that has no data yet.
@@ -224,7 +235,12 @@ impl StateMachine {
     /// Returns a single-use snapshot builder that can run on any thread. The snapshot includes all entries that have
     /// been applied by the time the builder runs.
     pub(crate) fn snapshot_builder(&self) -> SnapshotBuilder {
-        SnapshotBuilder { builder: Some(self.store.snapshot_builder()), metrics: self.metrics.clone(), retry: None }
+        SnapshotBuilder {
+            builder: Some(self.store.snapshot_builder()),
+            metrics: self.metrics.clone(),
+            built: self.built.clone(),
+            retry: None,
+        }
     }
 
     /// Requests a digest of the state store at log index `at_index`, which defaults to the index of the next entry.

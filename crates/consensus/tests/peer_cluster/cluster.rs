@@ -170,6 +170,8 @@ impl TestCluster {
         self.threads.push(thread);
         let directory = self.directory.path().join(node.to_string());
         let mut config = raft_config(&self.options).unwrap();
+        // These nodes have no `Purges`.
+        config.max_in_snapshot_log_to_keep = self.options.snapshot_log_entries_kept;
         if let Some(max_payload_entries) = self.max_payload_entries {
             config.max_payload_entries = max_payload_entries;
         }

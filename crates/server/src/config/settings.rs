@@ -256,8 +256,9 @@ settings! {
     /// The log size that triggers a snapshot regardless of `snapshot_log_entries`. This is roughly the disk space that
     /// the log may use. The value is capped at a quarter of the disk's size.
     snapshot_log_bytes: u64 = RaftOptions::default().snapshot_log_bytes, limits = MIB..=TIB;
-    /// The number of log entries to retain when the log is compacted after a snapshot. After a short outage, a follower
-    /// can catch up from these entries instead of receiving a snapshot.
+    /// The number of log entries to retain when the log is compacted after a snapshot. After an outage, a follower can
+    /// catch up from these entries instead of receiving the snapshot. A snapshot that is larger than 64 MiB retains this
+    /// number for each 64 MiB, up to 500,000 entries and within `snapshot_log_bytes`.
     snapshot_log_entries_kept: u64 = RaftOptions::default().snapshot_log_entries_kept, limits = 0..=1_000_000_000;
     /// The interval at which an idle leader sends heartbeats. Keep it well below `election_timeout_ms_min`, so that a
     /// few late heartbeats do not trigger an election.

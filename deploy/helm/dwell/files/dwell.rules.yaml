@@ -390,8 +390,9 @@ groups:
             snapshot_log_entries. The log keeps growing.
           runbook_url: docs/operations/runbooks.md#dwellsnapshotoverdue
 
+      # Up to 500,000 entries are kept behind a large snapshot.
       - alert: DwellLogNotPurged
-        expr: dwell_raft_snapshot_index - dwell_raft_purged_index > 50000
+        expr: dwell_raft_snapshot_index - dwell_raft_purged_index > 600000
         for: 15m
         labels:
           severity: warning

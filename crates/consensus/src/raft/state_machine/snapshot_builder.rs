@@ -10,6 +10,7 @@ use dwell_storage::state::SnapshotBuilder as StateSnapshotBuilder;
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::Snapshot as RaftSnapshot;
 use openraft::type_config::alias::SnapshotOf;
+use tokio::sync::watch;
 
 use super::disk_full::DiskFullRetry;
 use super::metrics::StateMachineMetrics;
@@ -17,10 +18,26 @@ use crate::raft::codec::decode_applied;
 use crate::runtime::blocking;
 use crate::types::{SnapshotMeta, TypeConfig};
 
+/// The last snapshot that a replica has built, or has found when it started.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct BuiltSnapshot {
+    /// The index of the last entry that it covers.
+    pub index: u64,
+    pub bytes: u64,
+}
+
+impl BuiltSnapshot {
+    pub(super) fn of(snapshot: &Snapshot) -> io::Result<BuiltSnapshot> {
+        let index = snapshot_meta(snapshot)?.last_log_id.map_or(0, |last| last.index);
+        Ok(BuiltSnapshot { index, bytes: snapshot.length() })
+    }
+}
+
 /// A single-use builder that creates a snapshot on a blocking thread while entries continue to be applied.
 pub struct SnapshotBuilder {
     pub(super) builder: Option<StateSnapshotBuilder>,
     pub(super) metrics: StateMachineMetrics,
+    pub(super) built: watch::Sender<BuiltSnapshot>,
     /// The retry policy to use when the disk is full. If `None`, the error is returned to the caller.
     pub(super) retry: Option<DiskFullRetry>,
 }
@@ -38,6 +55,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         timer.observe_duration();
         self.metrics.set_snapshot_bytes(snapshot.length());
         tracing::info!(?snapshot, bytes = snapshot.length(), "snapshot created");
+        self.built.send_replace(BuiltSnapshot::of(&snapshot)?);
         // Read the metadata from the snapshot, which may include entries applied after the builder was created.
         Ok(RaftSnapshot { meta: snapshot_meta(&snapshot)?, snapshot })
     }
