@@ -32,6 +32,8 @@ pub type Counters = BTreeMap<&'static str, f64>;
 pub struct NodeSample {
     /// The resident memory, or `None` while the node is down.
     resident_bytes: Option<u64>,
+    /// The reason why the node is not ready for clients, or `None` if it is.
+    not_ready: Option<String>,
     /// The size of the data directory.
     disk_bytes: u64,
     /// The part of `disk_bytes` that the state store and its snapshots take.
@@ -77,6 +79,7 @@ impl Monitor {
         let directory = node.data_directory();
         Ok(NodeSample {
             resident_bytes,
+            not_ready: node.not_ready_reason().await,
             disk_bytes: Files::list(&directory)?.bytes(),
             state_bytes: Files::list(&directory.join(STATE_DIRECTORY))?.bytes(),
             totals: self.totals.clone(),

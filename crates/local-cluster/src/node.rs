@@ -306,7 +306,7 @@ impl LocalNode {
     }
 
     /// Returns the reason that the node is not ready, or `None` if it is ready.
-    pub(crate) async fn not_ready_reason(&self) -> Option<String> {
+    pub async fn not_ready_reason(&self) -> Option<String> {
         match probe::http_get(&self.http_address(), "/readyz", POLL_TIMEOUT).await {
             Ok((200, _)) => None,
             Ok((code, body)) => Some(format!("/readyz returned {code} {}", body.trim())),
