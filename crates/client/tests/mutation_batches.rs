@@ -186,6 +186,16 @@ async fn the_outcome_is_unknown_if_a_retry_is_rejected_without_using_its_number(
 }
 
 #[tokio::test]
+async fn the_outcome_of_a_transaction_is_unknown_if_its_retry_is_denied() {
+    let (node, client, _batches) = start().await;
+    let answers = [Status::unavailable("the leader changed"), ErrorReason::PermissionDenied.status("revoked")];
+    node.script.lock().transact_answers.extend(answers);
+
+    let result = client.transact(Transaction::new().publish(PublishMessage::new("q", "body"))).await;
+    assert!(matches!(result, Err(Error::Unknown(_))), "{result:?}");
+}
+
+#[tokio::test]
 async fn the_outcome_is_unknown_if_the_response_is_too_large() {
     let (_node, client, mut batches) = start().await;
     let mut recalls = start_recalls(&client, 2);

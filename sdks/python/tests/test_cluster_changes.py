@@ -169,10 +169,18 @@ def test_message_that_needs_an_upgrade_fails_alone(leader: FakeNode) -> None:
     assert leader.stored == [b"1", b"3"]
 
 
-@pytest.mark.parametrize("knows_field", [False, True])
-def test_batch_that_another_leader_may_have_stored_is_not_split(leader: FakeNode, knows_field: bool) -> None:
-    if not knows_field:
-        leader.refusal = grpc.StatusCode.INVALID_ARGUMENT, "UNKNOWN_FIELD"
+@pytest.mark.parametrize(
+    "refusal",
+    [
+        (grpc.StatusCode.FAILED_PRECONDITION, "UPGRADE_REQUIRED"),
+        (grpc.StatusCode.INVALID_ARGUMENT, "UNKNOWN_FIELD"),
+        (grpc.StatusCode.PERMISSION_DENIED, "PERMISSION_DENIED"),
+    ],
+)
+def test_batch_that_an_earlier_attempt_may_have_stored_has_an_unknown_outcome(
+    leader: FakeNode, refusal: tuple[grpc.StatusCode, str]
+) -> None:
+    leader.refusal = refusal
     leader.loses_next_response = True
     assert all(isinstance(result, dwell.OutcomeUnknown) for result in asyncio.run(publish_batch(leader)))
     assert not leader.stored

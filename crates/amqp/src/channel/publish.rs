@@ -130,8 +130,9 @@ impl Channel {
     async fn resolve_publish(&mut self, mut info: PublishInfo, outcome: Result<(), Error>) -> Result<bool, Failure> {
         let outcome = match (outcome, info.celery_fallback.take()) {
             // Celery's delivery exchange has no matching binding yet, or the user lacks write permission on that
-            // exchange. Fall back to Celery's delay queues.
-            (Err(Error::Unroutable(_) | Error::PermissionDenied(_)), Some(message)) => {
+            // exchange. Fall back to Celery's delay queues. A denial after a failover has an unknown outcome, and a
+            // duplicate is better than a lost task.
+            (Err(Error::Unroutable(_) | Error::PermissionDenied(_) | Error::Unknown(_)), Some(message)) => {
                 let confirm = self.settlements.drive_while(self.context.account.publisher.submit_one(*message)).await?;
                 self.settlements.drive_while(confirm).await.map(drop)
             }

@@ -62,13 +62,12 @@ pub(crate) fn rejects_sequence(error: &Error) -> bool {
 /// Some errors, such as a denied permission, leave the sequence number unused. An earlier attempt may then have taken
 /// effect, or may still do so.
 pub(crate) fn failed_retry(error: Error) -> Error {
-    let depends_on_version = matches!(error.reason(), Some(ErrorReason::UpgradeRequired | ErrorReason::UnknownField));
     let is_refusal = matches!(error, Error::NotFound(_) | Error::InvalidArgument(_) | Error::FailedPrecondition(_));
-    let covers_every_attempt = is_refusal && !depends_on_version && !rejects_sequence(&error);
+    let covers_every_attempt = is_refusal && !error.hides_earlier_attempt() && !rejects_sequence(&error);
     if covers_every_attempt || error.is_outcome_unknown() {
         return error;
     }
-    Error::Unknown(format!("the response was lost and the retry was rejected: {error}"))
+    error.after_uncertain_attempt()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use dwell_proto::v1;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::connection::retry::Policy;
+use crate::connection::retry::{Outcome, Policy};
 use crate::consumer::ConsumerState;
 use crate::consumer::delivery::Delivery;
 use crate::types::error::{Error, all_stored};
@@ -69,8 +69,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// After [`Error::Timeout`], the transaction may or may not have committed. The following errors guarantee that it
-    /// had no effect:
+    /// After [`Error::Timeout`] or [`Error::Unknown`], the transaction may or may not have committed. The following
+    /// errors guarantee that it had no effect:
     ///
     /// - [`Error::FailedPrecondition`] if a lease is no longer held or is listed twice, or a message is unroutable.
     /// - [`Error::NotFound`] if a queue or exchange does not exist.
@@ -85,7 +85,11 @@ impl Client {
         let request = transaction.into_request(producer.clone());
         // Do not retry if a queue is full, because it can stay full for a long time.
         let policy = Policy { wait_when_exhausted: false, publishes: !request.messages.is_empty(), ..Policy::WRITE };
-        let results = self.core.call(policy, request).await.result?.results;
+        let Outcome { result, repeated } = self.core.call(policy, request).await;
+        let results = match result {
+            Err(error) if repeated && error.hides_earlier_attempt() => return Err(error.after_uncertain_attempt()),
+            result => result?.results,
+        };
         holders.iter().for_each(|(link, lease)| link.forget(lease));
         // Reuse the producer only if the request succeeded. After a failure, the client cannot tell whether the server
         // consumed the sequence number.

@@ -100,16 +100,6 @@ impl Request {
         !self.is_merged() || matches!(error, Error::NotFound(_)) && !self.is_mixed
     }
 
-    /// Returns `true` if some messages might succeed when resent separately after `error`. This is the case for an
-    /// authentication error, because the token may have been renewed since. It is also the case for a permission error
-    /// if the request has several destinations, because the user may have access to some of them, and for a
-    /// feature that needs an upgrade.
-    pub(super) fn may_succeed_if_split(&self, error: &Error) -> bool {
-        matches!(error, Error::Unauthenticated(_) | Error::FailedPrecondition(_))
-            || error.reason() == Some(v1::ErrorReason::UnknownField)
-            || matches!(error, Error::PermissionDenied(_)) && self.is_mixed
-    }
-
     /// Returns `true` if the request combines messages from more than one publish call.
     fn is_merged(&self) -> bool {
         self.waiters.len() > 1

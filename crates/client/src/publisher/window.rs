@@ -324,10 +324,9 @@ impl Window {
             self.must_renew |= self.unused_from.is_some();
             self.unused_from = Some(self.unused_from.unwrap_or(entry.number).min(entry.number));
         }
-        if entry.may_be_stored && entry.request.may_succeed_if_split(error) {
-            // An earlier attempt may have stored this batch, so resending its messages separately could create
-            // duplicates.
-            return entry.request.fail(&Error::Unknown(format!("{error}; an earlier attempt may have succeeded")));
+        if entry.may_be_stored && (error.hides_earlier_attempt() || matches!(error, Error::FailedPrecondition(_))) {
+            // Resending the messages separately could create duplicates.
+            return entry.request.fail(&error.after_uncertain_attempt());
         }
         if let Some(exchange) = entry.request.shared_exchange() {
             // Halve the batch size only once, even if several in-flight requests are rejected together.
@@ -509,6 +508,25 @@ mod tests {
                 Err(Error::Unknown(_)) => assert!(was_accepted),
                 other => assert!(!was_accepted && matches!(other, Err(Error::Unauthenticated(_))), "{other:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_denied_retry_has_an_unknown_outcome() {
+        for unanswered_streams in [0, 1] {
+            let (outbound, mut wire) = mpsc::channel(WINDOW);
+            let mut backlog = Backlog::default();
+            let mut window = Window::new("p".into());
+            let (answer, mut answered) = oneshot::channel();
+            backlog.push(submission_answered(answer, Duration::from_secs(60)));
+            for _ in 0..=unanswered_streams {
+                window.begin_stream();
+                window.send(&mut backlog, &outbound, Instant::now());
+            }
+
+            window.confirm(refused(&wire.try_recv().unwrap(), Code::PermissionDenied)).unwrap();
+            let error = answered.try_recv().unwrap().unwrap_err();
+            assert_eq!(error.is_outcome_unknown(), unanswered_streams > 0, "{error}");
         }
     }
 

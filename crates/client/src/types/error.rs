@@ -178,6 +178,18 @@ impl Error {
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, Error::Timeout { .. } | Error::Unknown(_) | Error::Closed)
     }
+
+    /// Returns whether a retry can fail with this error although an earlier attempt has succeeded. The server checks
+    /// the caller's access and the request's version before it looks for an earlier result.
+    pub(crate) fn hides_earlier_attempt(&self) -> bool {
+        matches!(self, Error::Unauthenticated(_) | Error::PermissionDenied(_))
+            || matches!(self.reason(), Some(ErrorReason::UpgradeRequired | ErrorReason::UnknownField))
+    }
+
+    /// Returns the error to report in place of one that [hides an earlier attempt](Self::hides_earlier_attempt).
+    pub(crate) fn after_uncertain_attempt(&self) -> Error {
+        Error::Unknown(format!("{self}; an earlier attempt may have succeeded"))
+    }
 }
 
 impl PublishOutcome {

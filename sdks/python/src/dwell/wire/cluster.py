@@ -33,7 +33,8 @@ _SMALL_BYTES = 16 * 1024
 _HAS_SMALL_RESPONSE = frozenset(
     it.path for it in (PUBLISH, TRANSACT, ACK, NACK, EXTEND, RECALL, RESCHEDULE, MUTATE_BATCH, EXPIRE_NOW)
 )
-_MUTATIONS = frozenset(it.path for it in (RECALL, RESCHEDULE, MUTATE_BATCH, EXPIRE_NOW, RETRY))
+_SEQUENCED = frozenset(it.path for it in (PUBLISH, TRANSACT, RECALL, RESCHEDULE, MUTATE_BATCH, EXPIRE_NOW, RETRY))
+"""The methods whose requests carry a producer's sequence number."""
 _ATTEMPT_MIN_S = 0.1
 """The minimum timeout for one attempt. It applies even if less time remains before the call's deadline."""
 _RECONNECT_AFTER_S = 1.0
@@ -158,11 +159,8 @@ class Cluster:
                     raise OutcomeUnknown(f"{error}; an earlier delete attempt may have succeeded") from None
                 raise
             except DwellError as error:
-                if repeated and method.path in _MUTATIONS:
+                if repeated and method.path in _SEQUENCED:
                     raise failed_retry(error) from None
-                if repeated and method.path == PUBLISH.path and error.reason in ("UPGRADE_REQUIRED", "UNKNOWN_FIELD"):
-                    # A leader of another version may have stored the batch, which must then not be resent in parts.
-                    raise OutcomeUnknown(f"{error}; an earlier attempt may have succeeded") from None
                 raise
             except Failure as failure:
                 if failure.sent and idempotency is Idempotency.NOT_IDEMPOTENT:

@@ -30,7 +30,7 @@ def deadline_error(failure: Failure, sent: bool, tried_s: float) -> DwellError:
 
 
 def failed_retry(error: DwellError) -> DwellError:
-    """Returns the error to report for a mutation whose retry has failed with `error`.
+    """Returns the error to report for a publish or mutation whose retry has failed with `error`.
 
     Some errors leave the sequence number unused. An earlier attempt may then have taken effect, or may still do so.
     """
