@@ -252,7 +252,8 @@ impl PerUserLimits {
         let data = match (data.len() > SMALL_BYTES).then(|| self.reserve_response(principal, data.len())).transpose() {
             Ok(Some(share)) => dwell_pools::guarded(data, share),
             Ok(None) => data,
-            Err(status) => return status.into_http(),
+            // The call has been executed, and an overload error would imply that it had no effect.
+            Err(status) => return unavailable(status.message()).into_http(),
         };
         Response::from_parts(parts, Body::new(ChunkedResponse { data, last: None, rest: body }))
     }
@@ -518,7 +519,7 @@ mod tests {
                 && in_flight.check_response_memory(principal("bob")).is_ok()
         );
         let refused = answer("ada");
-        assert_eq!(Status::from_header_map(refused.headers()).unwrap().code(), tonic::Code::ResourceExhausted);
+        assert_eq!(Status::from_header_map(refused.headers()).unwrap().code(), tonic::Code::Unavailable);
         assert_eq!(answer("bob").into_body().collect().await.unwrap().to_bytes().len(), BYTES);
         assert_eq!(unread.into_body().collect().await.unwrap().to_bytes().len(), BYTES);
         assert_eq!(in_flight.responses.used(), 0);
