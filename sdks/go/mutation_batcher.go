@@ -21,14 +21,18 @@ const (
 	batchedTargetBytesMax = 400
 	// mutationsInFlightMax is the number of requests in flight at which calls wait and form a larger batch.
 	mutationsInFlightMax = 4
-	// mutationWaitMax limits that wait, so that requests that are being retried do not hold up later calls.
-	mutationWaitMax = 10 * time.Millisecond
+	// mutationWaitStep limits that wait, so that requests that are being retried do not hold up later calls. Each
+	// unanswered batch beyond that number adds the same time. Batches therefore grow while the server is behind.
+	mutationWaitStep = 10 * time.Millisecond
+	// mutationWaitMax is the longest time for which calls wait.
+	mutationWaitMax = time.Second
 )
 
 // mutationBatcher is the state for batching concurrent recalls and reschedules by message ID.
 type mutationBatcher struct {
 	mu       sync.Mutex
 	inFlight int
+	batches  int // the requests in flight that flushMutations has started
 	waiting  []*batchedCall
 	timer    *time.Timer // flushes waiting
 
@@ -67,7 +71,8 @@ func (c *Client) recallOrReschedule(ctx context.Context, target *pb.Target, due 
 	call := &batchedCall{target: target, time: due, done: make(chan struct{})}
 	b.waiting = append(b.waiting, call)
 	if len(b.waiting) == 1 {
-		wait := mutationWaitMax
+		excess := max(b.batches-mutationsInFlightMax, 0)
+		wait := min(time.Duration(1+excess)*mutationWaitStep, mutationWaitMax)
 		if b.inFlight < mutationsInFlightMax {
 			wait = 0
 		}
@@ -195,6 +200,7 @@ func (c *Client) flushMutations() {
 	b.timer.Stop()
 	for calls := range slices.Chunk(b.waiting, batchedMutationsMax) {
 		b.inFlight++
+		b.batches++
 		go c.answerMutations(calls)
 	}
 	b.waiting = nil
@@ -204,6 +210,10 @@ func (c *Client) answerMutations(calls []*batchedCall) {
 	caller := c.caller(idempotent)
 	caller.repeated = new(bool)
 	results, err := c.sendMutations(caller, calls)
+
+	c.mutations.mu.Lock()
+	c.mutations.batches--
+	c.mutations.mu.Unlock()
 	c.finishMutationRequest()
 
 	for i, call := range calls {

@@ -22,8 +22,13 @@ const BATCH_CALLS_MAX = 256;
 const NAMES_BYTES_MAX = 400;
 /** The number of requests in flight at which calls wait and form a larger batch. */
 const IN_FLIGHT_MAX = 4;
-/** The longest time for which calls wait, so that requests that are being retried do not hold them up. */
-const WAIT_MAX_MS = 10;
+/**
+ * The time for which calls then wait, so that requests that are being retried do not hold them up. Each unanswered batch
+ * beyond that number adds the same time. Batches therefore grow while the server is behind.
+ */
+const WAIT_STEP_MS = 10;
+/** The longest time for which calls wait. */
+const WAIT_MAX_MS = 1000;
 
 interface Call {
   target: Target;
@@ -39,6 +44,8 @@ interface Call {
 /** The sender of mutations. A call is sent at once if no other is in flight, and otherwise joins a batch. */
 export class Mutator {
   #inFlight = 0;
+  /** The number of requests in flight that are batches of waiting calls. */
+  #batches = 0;
   #waiting: Call[] = [];
   #timer?: NodeJS.Timeout;
 
@@ -97,9 +104,10 @@ export class Mutator {
       this.#waiting.push(call);
     });
     if (this.#waiting.length === 1) {
+      const excess = Math.max(this.#batches - IN_FLIGHT_MAX, 0);
       // Waiting for the next tick lets the calls that are made together join the batch.
       if (this.#inFlight < IN_FLIGHT_MAX) process.nextTick(() => this.#flush());
-      else this.#timer = setTimeout(() => this.#flush(), WAIT_MAX_MS);
+      else this.#timer = setTimeout(() => this.#flush(), Math.min((1 + excess) * WAIT_STEP_MS, WAIT_MAX_MS));
     }
 
     const abort = () => {
@@ -152,6 +160,7 @@ export class Mutator {
       return this.transport.invokeWith(InventoryService.mutateBatch, request, "idempotent", options);
     };
 
+    this.#batches++;
     try {
       // Unless the last request has succeeded, some numbers may be unused.
       const { results } = await this.#counted(this.producers.use(send, ({ results }) => !!results.at(-1)?.response));
@@ -159,6 +168,7 @@ export class Mutator {
     } catch (error) {
       for (const call of calls) call.reject(error);
     } finally {
+      this.#batches--;
       end();
     }
   }

@@ -1,6 +1,7 @@
 //! Combines concurrent recalls and reschedules by message ID into batches.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
@@ -19,17 +20,30 @@ use crate::types::error::{Error, batch_results};
 
 /// The number of requests in flight at which a batch waits and collects more calls.
 const SLOTS: usize = 4;
-/// The longest time for which a batch waits, so that requests that are being retried do not hold up later calls.
-const WAIT_MAX: Duration = Duration::from_millis(10);
+/// The time for which a batch waits, so that requests that are being retried do not hold up later calls.
+///
+/// Each batch that was sent without a slot adds the same time. Batches therefore grow while the server is behind.
+/// Thousands of small ones would cost it so much that it could not catch up.
+const WAIT_STEP: Duration = Duration::from_millis(10);
+/// The longest time for which a batch waits.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The maximum size of a batched call's queue name and message ID. It keeps a full batch within the request size limit.
 const NAMES_BYTES_MAX: usize = 400;
 
 /// The calls that wait to be sent, and the count of requests in flight.
 #[derive(Debug)]
 pub(crate) struct MutationBatcher {
-    slots: Arc<Semaphore>,
+    in_flight: Arc<InFlight>,
     /// The newest batch. Its channel is closed when it is sent.
     open: Mutex<Option<OpenBatch>>,
+}
+
+/// The requests in flight.
+#[derive(Debug)]
+struct InFlight {
+    slots: Semaphore,
+    /// The number of batches that were sent without a slot.
+    excess: AtomicU32,
 }
 
 /// The callers' end of a batch.
@@ -111,14 +125,16 @@ struct Call {
 
 impl Default for MutationBatcher {
     fn default() -> MutationBatcher {
-        MutationBatcher { slots: Arc::new(Semaphore::new(SLOTS)), open: Mutex::default() }
+        let in_flight = InFlight { slots: Semaphore::new(SLOTS), excess: AtomicU32::new(0) };
+        MutationBatcher { in_flight: Arc::new(in_flight), open: Mutex::default() }
     }
 }
 
 impl MutationBatcher {
     /// Returns a slot for a call of its own, if no other request is in flight.
     pub(super) fn take_if_idle(&self) -> Option<SemaphorePermit<'_>> {
-        (self.slots.available_permits() == SLOTS).then(|| self.slots.try_acquire().ok()).flatten()
+        let slots = &self.in_flight.slots;
+        (slots.available_permits() == SLOTS).then(|| slots.try_acquire().ok()).flatten()
     }
 
     /// Adds a request to the next batch, and waits for its answer.
@@ -127,7 +143,7 @@ impl MutationBatcher {
         let (is_sent, new_batch) = self.add(Call { request, answer });
         let mut waiter = Waiter { answered, is_sent, fence: &core.fence };
         if let Some(batch) = new_batch {
-            tokio::spawn(collect_and_send(core.clone(), producers.clone(), self.slots.clone(), batch));
+            tokio::spawn(collect_and_send(core.clone(), producers.clone(), self.in_flight.clone(), batch));
         }
 
         let stopped = |_| Answer::Final(Err(Error::Unknown("the runtime that sent the request has shut down".into())));
@@ -194,9 +210,10 @@ pub(super) fn is_batchable(request: &Request) -> bool {
     queue.len() + id.len() <= NAMES_BYTES_MAX
 }
 
-async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, slots: Arc<Semaphore>, batch: Batch) {
+async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, in_flight: Arc<InFlight>, batch: Batch) {
     let Batch { calls: mut open, is_sent } = batch;
-    let slot = timeout(WAIT_MAX, slots.acquire()).await;
+    let wait = WAIT_STEP * (1 + in_flight.excess.load(Ordering::Relaxed));
+    let slot = timeout(wait.min(WAIT_MAX), in_flight.slots.acquire()).await;
 
     open.close();
     let mut calls = Vec::new();
@@ -209,7 +226,10 @@ async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, slots: Arc
     }
 
     is_sent.send_replace(true);
+    let excess = u32::from(slot.is_err());
+    in_flight.excess.fetch_add(excess, Ordering::Relaxed);
     let answers = send(&core, &producers, &calls).await;
+    in_flight.excess.fetch_sub(excess, Ordering::Relaxed);
     drop(is_sent);
 
     // Free the slot first, so that a caller's next call finds it.
@@ -250,5 +270,26 @@ fn unknown_if_too_large(error: Error) -> Error {
     match error {
         Error::Server { code: tonic::Code::OutOfRange, failure } => Error::Unknown(failure.message),
         error => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Client, Target};
+
+    #[tokio::test(start_paused = true)]
+    async fn batches_grow_while_the_server_does_not_answer() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::connect([silent.local_addr().unwrap().to_string()]).unwrap();
+        for id in 0..2000 {
+            let client = client.clone();
+            tokio::spawn(async move { client.recall(Target::message_id("q", id.to_string())).await });
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+
+        // With a constant wait, there would be about 200.
+        let excess = client.mutations.in_flight.excess.load(Ordering::Relaxed);
+        assert!((10..=30).contains(&excess), "{excess} batches");
     }
 }

@@ -23,8 +23,13 @@ _TARGET_BYTES_MAX = 400
 """The maximum size of a batched call's target. It keeps a full batch within the API's size limit."""
 _IN_FLIGHT_MAX = 4
 """The number of requests in flight at which calls wait and form a larger batch."""
-_WAIT_MAX_S = 0.01
-"""The longest time for which calls wait, so that requests that are being retried do not hold them up."""
+_WAIT_STEP_S = 0.01
+"""The time for which calls then wait, so that requests that are being retried do not hold them up.
+
+Each unanswered batch beyond that number adds the same time. Batches therefore grow while the server is behind.
+"""
+_WAIT_MAX_S = 1.0
+"""The longest time for which calls wait."""
 _FIELDS = {RECALL.path: "recall", RESCHEDULE.path: "reschedule"}
 """The field of `BatchedMutation` for each method that can be batched."""
 
@@ -67,7 +72,7 @@ class Mutator:
         call = _Call(_FIELDS[method.path], request, loop.create_future())
         self._waiting.append(call)
         if not self._timer:
-            self._timer = loop.call_later(0 if self._in_flight < _IN_FLIGHT_MAX else _WAIT_MAX_S, self._flush)
+            self._timer = loop.call_later(self._wait_s(), self._flush)
         try:
             return await call.response
         except asyncio.CancelledError:
@@ -76,6 +81,12 @@ class Mutator:
             if call.batch:
                 self._cluster.fence.add(call.batch)
             raise
+
+    def _wait_s(self) -> float:
+        if self._in_flight < _IN_FLIGHT_MAX:
+            return 0
+        excess = max(len(self._tasks) - _IN_FLIGHT_MAX, 0)
+        return min((1 + excess) * _WAIT_STEP_S, _WAIT_MAX_S)
 
     async def _send_alone(
         self, method: Method[Any, inventory_pb2.MutationResponse], request: Any
