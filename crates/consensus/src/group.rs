@@ -254,6 +254,7 @@ impl Group {
             clock.clone(),
             announcements.clone(),
             gate.accepted_loss().clone(),
+            network.apply_lag().clone(),
             registry,
         )?;
         tasks.spawn(timer::run(proposer.clone(), timer_gate.clone(), clock.clone(), next_wake_ms, leadership.clone()));
@@ -280,6 +281,7 @@ impl Group {
             health.clone(),
             proposer.clone(),
         );
+        tasks.spawn(transfer.clone().yield_when_elected_behind());
         let inner = Arc::new(Components {
             progress: Progress::new(raft.clone()),
             membership: MembershipChanges::new(

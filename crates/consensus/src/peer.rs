@@ -9,6 +9,7 @@
 
 pub mod announcements;
 pub mod announcer;
+pub mod apply_lag;
 mod backoff;
 mod client;
 mod commit_watch;

@@ -9,6 +9,7 @@
 mod batch;
 mod pending;
 mod fair_queue;
+mod pacing;
 mod pipeline;
 mod tick_limit;
 
@@ -31,12 +32,14 @@ use tokio::time::Instant;
 
 use self::batch::{BatchItem, Batcher, Queues};
 use self::fair_queue::Ticket;
+use self::pacing::Pacing;
 pub use self::pending::{Batching, ProposeError};
 use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
 pub use self::pipeline::Pipeline;
 use self::tick_limit::TickLimit;
 use crate::clock::ClusterClock;
 use crate::peer::announcements::{Announcements, UnsupportedCommand};
+use crate::peer::apply_lag::ApplyLag;
 use crate::raft::accepted_loss::AcceptedLoss;
 use crate::raft::handle::{Raft, members};
 use crate::raft::leadership::since_quorum_ack;
@@ -74,13 +77,14 @@ impl PendingReply {
 
 impl Proposer {
     /// Starts the task that batches commands into log entries. `announcements` provides the command formats that the
-    /// members support.
+    /// members support, and `apply_lag` the progress of the followers.
     pub fn start(
         raft: Raft,
         timers: RaftTimers,
         clock: ClusterClock,
         announcements: Announcements,
         accepted_loss: AcceptedLoss,
+        apply_lag: ApplyLag,
         registry: &Registry,
     ) -> Result<Proposer, prometheus::Error> {
         let metrics = Metrics::register(registry)?;
@@ -89,6 +93,7 @@ impl Proposer {
         let worker = Worker {
             writing: writing.clone(),
             raft: raft.clone(),
+            pacing: Pacing::new(raft.clone(), timers.clone(), apply_lag),
             timers,
             clock,
             announcements: announcements.clone(),
@@ -197,6 +202,7 @@ struct Worker {
     announcements: Announcements,
     metrics: Metrics,
     batches: Batcher,
+    pacing: Pacing,
     tick_limit: TickLimit,
     /// Cooldown timers for expensive commands. When a timer expires, it yields the command's [`Ticket`] and cost, which
     /// are then passed back to the fair queue.
@@ -227,6 +233,10 @@ impl Worker {
         loop {
             self.metrics.units.set(self.batches.fair_queue.cost_in_flight() as i64);
             let may_propose = in_flight.len() < ENTRIES_IN_FLIGHT_MAX && !self.introducing;
+            let next_batch = async {
+                self.pacing.ready().await;
+                self.batches.next().await
+            };
             tokio::select! {
                 Some(outcome) = in_flight.next(), if !in_flight.is_empty() => {
                     if let Some(entry) = waiting.pop_front() {
@@ -246,11 +256,12 @@ impl Worker {
                     }
                 }
                 Some((ticket, cost)) = self.cooldowns.next(), if !self.cooldowns.is_empty() => self.batches.fair_queue.end(ticket, cost),
-                batch = self.batches.next(), if may_propose => {
+                batch = next_batch, if may_propose => {
                     let Some(mut batch) = batch else { return };
                     self.limit_ticks(&mut batch);
                     self.metrics.waiting.set(self.batches.waiting() as i64);
                     if let Some((write, entry)) = self.propose(batch).await {
+                        self.pacing.record_entry();
                         in_flight.push_back(write);
                         waiting.push_back(entry);
                     }

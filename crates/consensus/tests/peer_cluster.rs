@@ -1,6 +1,7 @@
 //! Tests of in-process clusters that communicate over TCP. Each node has its own runtime, stores and server.
 
 mod announcements;
+mod apply_lag;
 mod cluster;
 mod proxy;
 mod recovery;

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -92,6 +93,49 @@ impl LeadershipTransfer {
         }
     }
 
+    /// Gives up each leadership that this node wins while it has a long backlog of entries to apply. Runs until the
+    /// group stops.
+    ///
+    /// An election compares only logs, so it can choose a node that will serve nothing for minutes, although another
+    /// could serve at once.
+    pub(crate) async fn yield_when_elected_behind(mut self) {
+        let mut term = 0;
+        loop {
+            match self.leadership.wait_for(|leadership| leadership.is_local && leadership.term > term).await {
+                Ok(leadership) => term = leadership.term,
+                Err(_) => return,
+            }
+            self.yield_until_applied(term).await;
+        }
+    }
+
+    /// Tries to transfer leadership to a voter that has applied the whole log, until this node has applied an entry of
+    /// its own `term` or that term has ended.
+    async fn yield_until_applied(&self, term: u64) {
+        loop {
+            // A backlog that takes less time than a transfer is not worth one.
+            tokio::time::sleep(self.transfer_timeout()).await;
+
+            let metrics = self.raft.metrics().borrow_watched().clone();
+            let has_applied = metrics.last_applied.is_some_and(|applied| applied.leader_id.term >= term);
+            if has_applied || metrics.current_term != term {
+                return;
+            }
+            let Ok(members) = self.view.current() else { continue };
+            let Some(committed) = metrics.local_committed.filter(|committed| committed.leader_id.term == term) else {
+                continue;
+            };
+
+            let mut successors = members.successors(self.node_id, None);
+            successors.retain(|voter| self.network.apply_lag().applied_index(*voter) >= committed.index);
+            let Some(&successor) = successors.first() else { continue };
+            tracing::info!(successor, "giving up leadership, because this node has yet to apply its log");
+            if let Err(error) = self.yield_leadership(Some(successor), RESPONSE_TIMEOUT).await {
+                tracing::debug!(successor, %error, "failed to transfer leadership");
+            }
+        }
+    }
+
     /// Transfers leadership to `wanted`, or to the most up-to-date voter if `wanted` is `None`. Returns the new leader.
     ///
     /// Unresponsive voters are skipped, because every transfer attempt pauses writes.
@@ -106,6 +150,7 @@ impl LeadershipTransfer {
         answer_timeout: Duration,
     ) -> Result<NodeId, MembershipError> {
         let begun = Instant::now();
+        let is_behind = |voter| self.network.apply_lag().is_behind(voter);
         let (mut attempts, mut transfers) = (0, 0);
         loop {
             let members = match self.view.current() {
@@ -116,9 +161,11 @@ impl LeadershipTransfer {
             if wanted.is_some() {
                 // The caller requested a specific successor, so do not fall back to other nodes.
                 successors.truncate(1);
+                successors.retain(|voter| !is_behind(*voter));
             }
-            // A leader that is at a watermark rejects publishes, so try such voters last.
-            successors.sort_by_key(|voter| self.health.is_exhausted(*voter));
+            // A leader serves nothing until it has applied its log, and rejects publishes at a watermark, so try such
+            // voters last.
+            successors.sort_by_key(|voter| (is_behind(*voter), self.health.is_exhausted(*voter)));
             let successor = successors.get(attempts % successors.len().max(1)).copied();
             attempts += 1;
             let awake = match successor {

@@ -10,6 +10,7 @@ use openraft::network::RPCOption;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tonic::{Response, Status};
 
+use super::apply_lag::ApplyLag;
 use super::backoff::Retry;
 use super::convert::{WireError, vote_request_to_wire, vote_response_from_wire};
 use super::leader_progress::LeaderProgress;
@@ -28,6 +29,7 @@ pub struct PeerClient {
     pub(super) retry: Retry,
     pub(super) retention: LogRetention,
     pub(super) progress: LeaderProgress,
+    pub(super) apply_lag: ApplyLag,
     pub(super) accepted_loss: AcceptedLoss,
     pub(super) snapshot_bytes_per_second: Option<NonZeroU64>,
 }

@@ -162,14 +162,17 @@ pub(super) fn append_entries_from_wire(
     Ok(AppendEntriesRequest { vote, prev_log_id: previous, entries, leader_commit })
 }
 
-pub(super) fn append_result_to_wire(result: StreamAppendResult<TypeConfig>) -> wire::AppendResponse {
+pub(super) fn append_result_to_wire(
+    result: StreamAppendResult<TypeConfig>,
+    applied_index: u64,
+) -> wire::AppendResponse {
     use wire::append_response::Result as Answer;
     let answer = match result {
         Ok(matched) => Answer::Matched(wire::Matched { log_id: matched.as_ref().map(log_id_to_wire) }),
         Err(StreamAppendError::Conflict(log_id)) => Answer::Conflict(log_id_to_wire(&log_id)),
         Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
     };
-    wire::AppendResponse { result: Some(answer) }
+    wire::AppendResponse { result: Some(answer), applied_index }
 }
 
 pub(super) fn append_result_from_wire(
@@ -330,9 +333,9 @@ mod tests {
             Err(StreamAppendError::HigherVote(codec::vote(7, 8, true))),
         ];
         for answer in answers {
-            assert_eq!(append_result_from_wire(append_result_to_wire(answer.clone())).unwrap(), answer);
+            assert_eq!(append_result_from_wire(append_result_to_wire(answer.clone(), 1)).unwrap(), answer);
         }
-        assert!(append_result_from_wire(wire::AppendResponse { result: None }).is_err());
+        assert!(append_result_from_wire(wire::AppendResponse::default()).is_err());
     }
 
     #[test]
@@ -377,9 +380,9 @@ mod tests {
             append_entries_to_wire(&request(None, vec![entry(1, 0)])).encode_to_vec(),
             vote_request_to_wire(route, &vote, true).encode_to_vec(),
             vote_response_to_wire(&answer, Some(3)).encode_to_vec(),
-            append_result_to_wire(Ok(Some(log_id_of(1, 2, 3)))).encode_to_vec(),
-            append_result_to_wire(Err(StreamAppendError::Conflict(log_id_of(4, 5, 6)))).encode_to_vec(),
-            append_result_to_wire(Err(StreamAppendError::HigherVote(codec::vote(7, 8, true)))).encode_to_vec(),
+            append_result_to_wire(Ok(Some(log_id_of(1, 2, 3))), 1).encode_to_vec(),
+            append_result_to_wire(Err(StreamAppendError::Conflict(log_id_of(4, 5, 6))), 1).encode_to_vec(),
+            append_result_to_wire(Err(StreamAppendError::HigherVote(codec::vote(7, 8, true))), 1).encode_to_vec(),
             transfer_request_to_wire(route, &transfer).encode_to_vec(),
             transfer_response_to_wire(&refusal).encode_to_vec(),
             transfer_response_to_wire(&not_flushed).encode_to_vec(),

@@ -27,6 +27,11 @@ impl LeaderProgress {
         self.read(|metrics| metrics.last_log_index).unwrap_or(0)
     }
 
+    /// Returns the index of the last committed entry, or 0 if there is none.
+    pub(super) fn committed_index(&self) -> u64 {
+        self.read(|metrics| metrics.local_committed).map_or(0, |committed| committed.index)
+    }
+
     /// Returns the last entry that has been purged.
     pub(super) fn purged(&self) -> Option<LogId> {
         self.read(|metrics| metrics.purged)

@@ -15,6 +15,7 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes};
 
+use super::apply_lag::ApplyLag;
 use super::backoff::{self, Retry};
 use super::client::{PeerClient, invalid_response};
 use super::convert::{transfer_request_to_wire, transfer_response_from_wire};
@@ -37,6 +38,7 @@ pub struct PeerNetwork {
     identity: ClusterIdentity,
     retention: LogRetention,
     progress: LeaderProgress,
+    apply_lag: ApplyLag,
     accepted_loss: AcceptedLoss,
     snapshot_bytes_per_second: Option<NonZeroU64>,
 }
@@ -44,8 +46,17 @@ pub struct PeerNetwork {
 impl PeerNetwork {
     /// Creates the network for `group` on the local node `node`.
     pub fn new(links: PeerLinks, group: GroupId, node: NodeId) -> Self {
-        let (identity, retention, progress, accepted_loss) = Default::default();
-        Self { links, group, node, identity, retention, progress, accepted_loss, snapshot_bytes_per_second: None }
+        Self {
+            links,
+            group,
+            node,
+            identity: ClusterIdentity::default(),
+            retention: LogRetention::default(),
+            progress: LeaderProgress::default(),
+            apply_lag: ApplyLag::default(),
+            accepted_loss: AcceptedLoss::default(),
+            snapshot_bytes_per_second: None,
+        }
     }
 
     /// Sets the rate limit for each snapshot transfer. 0 means unlimited.
@@ -93,6 +104,10 @@ impl PeerNetwork {
         &self.identity
     }
 
+    pub(crate) fn apply_lag(&self) -> &ApplyLag {
+        &self.apply_lag
+    }
+
     pub(crate) fn links(&self) -> &PeerLinks {
         &self.links
     }
@@ -109,6 +124,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
             retry: Retry::for_group(self.group),
             retention: self.retention.clone(),
             progress: self.progress.clone(),
+            apply_lag: self.apply_lag.clone(),
             accepted_loss: self.accepted_loss.clone(),
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
         }

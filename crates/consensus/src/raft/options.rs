@@ -112,6 +112,9 @@ pub fn raft_config(options: &RaftOptions) -> Result<Config, ConfigError> {
         // Proposals are batched before they reach this queue. Keep it short to apply backpressure, because a longer
         // queue would only add latency.
         api_channel_size: Some(4_096),
+        // While this queue is full, a follower answers no heartbeats or votes. It holds about one command per entry that
+        // awaits being applied, and allocates no memory for unused slots.
+        state_machine_channel_size: Some(65_536),
         // Minimize openraft's statistics buffer. The statistics are disabled at compile time, but the buffer would
         // still use 145 KiB per group by default.
         log_stage_capacity: Some(1),

@@ -6,6 +6,7 @@ use dwell_consensus::clock::{ClockMetrics, ClusterClock, SystemClock};
 use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::peer::announcements::{Announcement, Announcements};
 use dwell_consensus::peer::announcer::Announcer;
+use dwell_consensus::peer::apply_lag::ApplyLag;
 use dwell_consensus::peer::{PeerLinks, PeerMetrics};
 use dwell_consensus::proposer::{ProposeError, Proposer};
 use dwell_consensus::raft::state_machine::StateMachine;
@@ -68,6 +69,7 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
         clock.clone(),
         announcements.clone(),
         Default::default(),
+        ApplyLag::default(),
         &registry,
     )
     .unwrap();
@@ -115,6 +117,7 @@ async fn a_new_cluster_applies_its_first_command_with_the_newest_common_format()
         clock,
         announcements,
         Default::default(),
+        ApplyLag::default(),
         &registry,
     )
     .unwrap();

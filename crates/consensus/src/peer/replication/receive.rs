@@ -13,6 +13,7 @@ use tonic::{Code, Status, Streaming};
 use crate::peer::convert::{append_entries_from_wire, append_result_to_wire, optional_log_id, stopped};
 use crate::peer::groups::PeerGroup;
 use crate::peer::rollback;
+use crate::raft::progress::Progress;
 use crate::types::{NodeId, TypeConfig};
 
 /// Passes the leader's requests to Raft and returns the responses. The stream ends with an error if a request is
@@ -30,7 +31,11 @@ pub(crate) fn append(
     // The stream's type captures the lifetime of `raft`, even though the stream does not borrow `raft`. Boxing erases
     // that lifetime.
     let answers: BoxStream<'static, _> = raft.stream_append(requests).boxed();
-    let answers = answers.map(|answer| answer.map(append_result_to_wire).map_err(stopped));
+    let progress = Progress::new(raft.clone());
+    let answers = answers.map(move |answer| {
+        let applied_index = progress.last_applied().map_or(0, |applied| applied.index);
+        Ok(append_result_to_wire(answer.map_err(stopped)?, applied_index))
+    });
     // If a request was rejected, send the error after the last response. The request stream has finished by then, so
     // the error has already been recorded.
     answers.chain(stream::once(async move { refusal.lock().take() }).filter_map(|refusal| async { refusal.map(Err) }))

@@ -81,7 +81,7 @@ where
     client.retry.record(opened.is_ok());
     match opened {
         Ok(answers) => {
-            let answers = Answers { answers, window, link, has_answered: false, _awaited };
+            let answers = Answers { answers, client, window, link, has_answered: false, _awaited };
             Ok(Box::pin(stream::unfold(Some(answers), next_answer)))
         }
         Err(status) => Err(unreachable(&link, &status).into()),
@@ -155,8 +155,9 @@ where
     })
 }
 
-struct Answers {
+struct Answers<'s> {
     answers: Streaming<wire::AppendResponse>,
+    client: &'s PeerClient,
     window: Arc<AppendWindow>,
     link: PeerLink,
     /// Whether the most recently answered request still counts against the flow control window.
@@ -165,7 +166,7 @@ struct Answers {
     _awaited: oneshot::Sender<()>,
 }
 
-async fn next_answer(state: Option<Answers>) -> Option<(AppendAnswer, Option<Answers>)> {
+async fn next_answer(state: Option<Answers<'_>>) -> Option<(AppendAnswer, Option<Answers<'_>>)> {
     let mut state = state?;
     // openraft has now processed the previous response, so free that request's capacity in the flow control window.
     if std::mem::take(&mut state.has_answered) {
@@ -176,6 +177,8 @@ async fn next_answer(state: Option<Answers>) -> Option<(AppendAnswer, Option<Ans
         Ok(Some(response)) => {
             state.link.answered();
             state.has_answered = true;
+            let PeerClient { route, progress, apply_lag, .. } = state.client;
+            apply_lag.record(route.to_node_id, response.applied_index, progress.committed_index());
             match append_result_from_wire(response) {
                 Ok(result) => Some((Ok(result), Some(state))),
                 Err(error) => Some((Err(invalid_response(error).into()), None)),
