@@ -10,7 +10,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::error::MembershipError;
 use super::members::{MemberView, POLL_INTERVAL, RESPONSE_TIMEOUT};
@@ -112,10 +112,13 @@ impl LeadershipTransfer {
     /// Tries to transfer leadership to a voter that has applied the whole log, until this node has applied an entry of
     /// its own `term` or that term has ended.
     async fn yield_until_applied(&self, term: u64) {
-        loop {
-            // A backlog that takes less time than a transfer is not worth one.
-            tokio::time::sleep(self.transfer_timeout()).await;
+        // A backlog that takes less time than a transfer is not worth one.
+        tokio::time::sleep(self.transfer_timeout()).await;
 
+        let mut polls = tokio::time::interval(Duration::from_millis(self.raft.config().heartbeat_interval));
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            polls.tick().await;
             let metrics = self.raft.metrics().borrow_watched().clone();
             let has_applied = metrics.last_applied.is_some_and(|applied| applied.leader_id.term >= term);
             if has_applied || metrics.current_term != term {
@@ -127,7 +130,7 @@ impl LeadershipTransfer {
             };
 
             let mut successors = members.successors(self.node_id, None);
-            successors.retain(|voter| self.network.apply_lag().applied_index(*voter) >= committed.index);
+            successors.retain(|voter| self.has_applied(*voter, committed.index));
             let Some(&successor) = successors.first() else { continue };
             tracing::info!(successor, "giving up leadership, because this node has yet to apply its log");
             if let Err(error) = self.yield_leadership(Some(successor), RESPONSE_TIMEOUT).await {
@@ -150,7 +153,7 @@ impl LeadershipTransfer {
         answer_timeout: Duration,
     ) -> Result<NodeId, MembershipError> {
         let begun = Instant::now();
-        let is_behind = |voter| self.network.apply_lag().is_behind(voter);
+        let committed_index = self.raft.metrics().borrow_watched().local_committed.map_or(0, |entry| entry.index);
         let (mut attempts, mut transfers) = (0, 0);
         loop {
             let members = match self.view.current() {
@@ -161,11 +164,14 @@ impl LeadershipTransfer {
             if wanted.is_some() {
                 // The caller requested a specific successor, so do not fall back to other nodes.
                 successors.truncate(1);
-                successors.retain(|voter| !is_behind(*voter));
             }
-            // A leader serves nothing until it has applied its log, and rejects publishes at a watermark, so try such
-            // voters last.
-            successors.sort_by_key(|voter| (is_behind(*voter), self.health.is_exhausted(*voter)));
+            // A leader serves nothing until it has applied its log. A voter with a backlog is still better than none,
+            // if this node is about to stop.
+            if wanted.is_some() || begun.elapsed() < answer_timeout / 2 {
+                successors.retain(|voter| self.has_applied(*voter, committed_index));
+            }
+            // A leader that is at a watermark rejects publishes, so try such voters last.
+            successors.sort_by_key(|voter| self.health.is_exhausted(*voter));
             let successor = successors.get(attempts % successors.len().max(1)).copied();
             attempts += 1;
             let awake = match successor {
@@ -222,6 +228,11 @@ impl LeadershipTransfer {
     /// be flushed, and then needs time to win the election.
     fn transfer_timeout(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max * 2)
+    }
+
+    /// Returns whether `voter` has reported that it has applied the entry at `index`.
+    fn has_applied(&self, voter: NodeId, index: u64) -> bool {
+        self.network.apply_lag().applied_index(voter) >= index
     }
 
     fn other_leader(&self) -> Option<NodeId> {

@@ -29,6 +29,7 @@ struct Follower {
     /// An index that was already committed at `target_set_at`. It is replaced whenever the follower reaches it.
     target_index: u64,
     target_set_at: Instant,
+    /// Whether the follower takes longer than [`APPLY_LAG_MAX`] to apply committed entries.
     is_behind: bool,
     /// Whether the follower has been seen to take too long for the current target.
     has_missed_target: bool,
@@ -78,11 +79,6 @@ impl ApplyLag {
         self.0.borrow().get(&follower).map_or(0, |follower| follower.applied_index)
     }
 
-    /// Returns whether `follower` takes longer than [`APPLY_LAG_MAX`] to apply committed entries.
-    pub(crate) fn is_behind(&self, follower: NodeId) -> bool {
-        self.0.borrow().get(&follower).is_some_and(|follower| follower.is_behind)
-    }
-
     /// Returns the highest applied index among the `voters` that respond, if all of them are behind.
     pub(crate) fn best_if_all_behind(&self, voters: impl Iterator<Item = NodeId>) -> Option<u64> {
         let followers = self.0.borrow();
@@ -130,7 +126,7 @@ mod tests {
         ] {
             advance(Duration::from_secs(seconds)).await;
             lag.record(2, applied, committed);
-            assert_eq!(lag.is_behind(2), is_behind, "{reason}");
+            assert_eq!(lag.best_if_all_behind([2].into_iter()).is_some(), is_behind, "{reason}");
         }
     }
 

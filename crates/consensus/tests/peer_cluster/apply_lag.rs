@@ -159,10 +159,13 @@ async fn a_node_that_is_elected_with_a_backlog_hands_over() {
     let takeover = TransferLeaderRequest::new(stored.vote, slow.node_id, None);
     slow.raft().handle_transfer_leader(takeover).await.unwrap().unwrap();
     for group in &groups {
-        wait(group.raft(), "a new term begins", |metrics| metrics.current_term > stored.current_term).await;
+        wait(group.raft(), "the slow node leads", |metrics| metrics.current_leader == Some(slow.node_id)).await;
     }
 
-    write_at_any(&groups[..2]).await;
+    let leader = write_at_any(&groups[..2]).await;
+    let leader = groups.iter().find(|group| group.node_id == leader).unwrap();
+    let handed_back = leader.transfer().transfer_leader(Some(slow.node_id), None).await;
+    assert!(matches!(handed_back, Err(MembershipError::NoSuccessor(_))), "{handed_back:?}");
 
     drop(hold);
     stop(groups).await;
@@ -188,8 +191,6 @@ async fn the_leader_slows_down_only_while_every_follower_is_behind() {
         }
     };
     timeout(DEADLINE, until_paused).await.expect("the leader should pause");
-    let refused = leader.transfer().transfer_leader(Some(groups[2].node_id), None).await;
-    assert!(matches!(refused, Err(MembershipError::NoSuccessor(_))), "{refused:?}");
 
     // With pauses, these writes would take several times the deadline.
     drop(first_hold);
