@@ -142,7 +142,8 @@ proptest! {
     fn method_decoding_matches_amq_protocol(bits: [bool; 5], number: u64, (value, _) in values()) {
         for (theirs, ours) in methods(bits, number, &to_table(value)) {
             let id = MethodId { class: theirs.get_amqp_class_id(), method: theirs.get_amqp_method_id() };
-            prop_assert_eq!(Method::read(payload(&AMQPFrame::Method(1, theirs))), Ok((id, ours)));
+            let channel = if matches!(theirs, AMQPClass::Connection(_)) { 0 } else { 1 };
+            prop_assert_eq!(Method::read(payload(&AMQPFrame::Method(channel, theirs))), Ok((id, ours)));
         }
     }
 

@@ -189,7 +189,7 @@ impl Service {
 
     fn connect(self, bucket: &str) -> object_store::Result<Box<dyn ObjectStore>> {
         // This fails only if a provider is already installed.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let _ = dwell_transport::crypto_provider().install_default();
         // The short backoff lets the archive catch up soon after an outage.
         let retry = RetryConfig {
             backoff: BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() },

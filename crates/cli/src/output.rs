@@ -159,7 +159,7 @@ impl std::fmt::Display for Table {
 /// Creates a borderless table with uppercase column headings.
 pub fn table(titles: &[&str]) -> Table {
     let mut table = comfy_table::Table::new();
-    table.load_preset(presets::NOTHING).set_header(titles.iter().map(|title| title.to_uppercase()));
+    table.load_style(presets::NOTHING).set_header(titles.iter().map(|title| title.to_uppercase()));
     Table(table)
 }
 

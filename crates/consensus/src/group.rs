@@ -216,7 +216,8 @@ impl Group {
         let prefetcher = Prefetcher::new(prefetch_pool.clone(), &state);
         let mut state_machine = StateMachine::open(state, observer, registry)?
             .owned_by(options.identity.clone(), options.group_id)
-            .with_prefetching(prefetch_pool.clone(), log.clone())
+            .with_log(log.clone())
+            .with_prefetch_pool(prefetch_pool.clone())
             .with_snapshot_policy(retention.clone(), disk_full.clone());
         if clock.manual().is_some() {
             state_machine.keep_idle_producers();
@@ -246,7 +247,7 @@ impl Group {
             .map_err(|error| GroupError::Raft(error.to_string()))?;
         network.report_progress(&raft);
 
-        let timers = RaftTimers::new(&raft, activity);
+        let timers = RaftTimers::new(&raft, gate.clone(), activity);
         let leadership = leadership::watch(&raft, &identity, timers.clone());
         let proposer = Proposer::start(
             raft.clone(),

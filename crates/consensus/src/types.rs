@@ -57,6 +57,16 @@ impl Proposal {
         Proposal { crc32: crc32fast::hash(&batch), batch, entry: None }
     }
 
+    /// Returns a placeholder for a proposal that has yet to be loaded from the log.
+    pub(crate) fn deferred() -> Proposal {
+        Proposal::new(Bytes::new())
+    }
+
+    /// Returns whether this is the placeholder. An encoded batch is never empty, because it starts with a version.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.batch.is_empty()
+    }
+
     /// Returns the encoded batch.
     pub fn batch(&self) -> &Bytes {
         &self.batch

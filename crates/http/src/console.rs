@@ -21,7 +21,7 @@ impl Asset {
     fn new(content_type: &'static str, content: &'static [u8]) -> Asset {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let gzipped = encoder.write_all(content).and_then(|()| encoder.finish()).ok();
-        Asset { content_type, content, gzipped, etag: format!("W/\"{:.32x}\"", Sha256::digest(content)) }
+        Asset { content_type, content, gzipped, etag: format!("W/\"{}\"", hex::encode(&Sha256::digest(content)[..16])) }
     }
 }
 

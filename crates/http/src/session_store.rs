@@ -34,7 +34,7 @@ impl SessionSecret {
 
     fn derive(&self, purpose: &str) -> String {
         let digest = Sha256::new().chain_update(purpose).chain_update(&self.0).finalize();
-        format!("{:032x}", u128::from_be_bytes(std::array::from_fn(|index| digest[index])))
+        hex::encode(&digest[..16])
     }
 }
 

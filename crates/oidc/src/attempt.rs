@@ -17,7 +17,7 @@ pub struct Attempt {
 
 impl Attempt {
     pub fn new(secret: &str) -> Attempt {
-        let derive = |purpose: &str| format!("{:x}", Sha256::digest(format!("{purpose}:{secret}")));
+        let derive = |purpose: &str| hex::encode(Sha256::digest(format!("{purpose}:{secret}")));
         Attempt {
             state: CsrfToken::new(derive("state")),
             nonce: Nonce::new(derive("nonce")),

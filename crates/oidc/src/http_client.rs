@@ -20,7 +20,7 @@ impl HttpClient {
     /// Creates a client that trusts the CAs in `ca_file`, or else those of the system.
     pub fn new(issuer: &IssuerUrl, ca_file: Option<&Path>) -> io::Result<HttpClient> {
         // This fails only if a default is already installed.
-        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let _ = dwell_transport::crypto_provider().install_default();
         let mut builder = reqwest::Client::builder()
             .user_agent(concat!("dwell/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())

@@ -36,7 +36,7 @@ pub use node_certificate::{KnownHosts, NodeCertificate, PeerCertificate};
 pub use resolver::{discovered_address, set_discovered_addresses};
 pub use server::{ServerLimits, serve_grpc};
 pub use tcp::Tcp;
-pub use tls::{ClientAuth, HandshakeFailures, Tls, TlsError, TlsFiles, host_of, is_tls_mismatch};
+pub use tls::{ClientAuth, HandshakeFailures, Tls, TlsError, TlsFiles, crypto_provider, host_of, is_tls_mismatch};
 pub use trusted_proxies::{InvalidProxy, TrustedProxies};
 pub use verified_password::{PasswordDigest, VerifiedPassword};
 pub use write_gate::{WriteGate, WritePolicy};

@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use accept::Acceptor;
@@ -23,6 +24,12 @@ use files::Material;
 pub use files::{TlsError, TlsFiles};
 
 use crate::{Connection, ConnectionLimiter, Incoming, KnownHosts, Transport, tcp};
+
+/// Returns the cryptography for all of Dwell's TLS connections. It has no post-quantum key exchange.
+#[expect(deprecated, reason = "the alternative, aws-lc, takes minutes to compile, and `ring` is needed anyway")]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
 
 /// A transport for HTTP/2 over TLS 1.2 or 1.3. Clones are cheap and share the loaded certificates.
 #[derive(Clone)]

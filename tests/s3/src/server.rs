@@ -35,7 +35,7 @@ pub fn environment(address: SocketAddr) -> Vec<(&'static str, String)> {
 
 pub(crate) fn http_client() -> reqwest::Result<Client> {
     // `reqwest` needs a provider even without TLS. This fails only if there already is one.
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let _ = dwell_transport::crypto_provider().install_default();
     Client::builder().no_proxy().build()
 }
 

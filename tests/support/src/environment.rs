@@ -59,8 +59,8 @@ pub fn binary() -> anyhow::Result<PathBuf> {
         return Ok(path);
     }
     let program = std::env::current_exe().context("cannot locate the current executable")?;
-    // Cargo puts binaries in target/PROFILE and tests in target/PROFILE/deps.
-    let candidates = program.ancestors().skip(1).take(2).map(|directory| directory.join("dwell"));
+    // Cargo puts binaries in target/PROFILE, and tests in a directory below it.
+    let candidates = program.ancestors().skip(1).map(|directory| directory.join("dwell"));
     candidates.into_iter().find(|path| path.is_file()).with_context(|| {
         format!(
             "cannot find the `dwell` binary near {}; build it with `cargo test --workspace --no-run`, \

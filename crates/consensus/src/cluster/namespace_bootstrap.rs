@@ -40,7 +40,7 @@ pub(crate) async fn write_first_membership(
 /// Starts an election if this node is the designated first leader (`is_first`). Otherwise, delays this node's elections
 /// so that the designated node can win. `members` is the number of initial members.
 pub(crate) fn hold_first_election(raft: Raft, gate: RecoveryGate, tasks: &TaskScope, is_first: bool, members: usize) {
-    raft.runtime_config().elect(false);
+    gate.hold_elections(&raft);
     tasks.spawn(async move {
         if members > 1 {
             tokio::time::sleep(if is_first { FIRST_BOOTSTRAP_NODE_DELAY } else { BOOTSTRAP_NODE_DELAY }).await;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use dwell_machine::{Batch, Catalog, Command, Effect, Machine, Released, read_recovery_point_ms, rebootstrap};
 use futures::StreamExt;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
-use openraft::{EntryPayload, Membership, RaftLogReader as _, StorageHelper};
+use openraft::{EntryPayload, Membership, StorageHelper};
 use prometheus::Registry;
 
 use crate::raft::codec::{decode_entry, encode_applied};
@@ -129,7 +129,7 @@ impl SalvagedReplica {
     /// Returns the namespace catalog that results from applying the entire log. The salvaged node starts from this
     /// catalog.
     pub async fn catalog(&mut self) -> Result<Catalog, SalvageError> {
-        let mut entries = Box::pin(self.log.entries_stream(self.next_index..=self.last.index).await);
+        let mut entries = Box::pin(self.log.stream(self.next_index..=self.last.index));
         let mut changes = Vec::new();
         while let Some(entry) = entries.next().await {
             if let EntryPayload::Normal(proposal) = entry?.payload {
@@ -184,7 +184,7 @@ impl SalvagedReplica {
         kept: &[GroupId],
     ) -> Result<Vec<String>, SalvageError> {
         let SalvagedReplica { node_id, mut log, mut state, last, next_index, recovery_point_ms, .. } = self;
-        let entries = log.entries_stream(next_index..=last.index).await;
+        let entries = log.stream(next_index..=last.index);
         state.apply(Box::pin(entries.map(|entry| entry.map(|entry| (entry, None))))).await?;
         if state.applied_index() != last.index {
             let reason = format!("the last applied entry is {}, but the log ends at {last}", state.applied_index());

@@ -3,7 +3,7 @@
 
 use dwell_proto::peer as wire;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tonic::Status;
@@ -87,7 +87,7 @@ pub(super) fn vote_request_to_wire(
         route: Some(route),
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
         pre_vote,
     }
 }
@@ -103,7 +103,9 @@ pub(super) fn vote_request_from_wire(
     // Clear the vote's `committed` flag, or the receiver would mistake the candidate for an elected leader.
     let vote = Vote { committed: false, ..vote };
     let mut converted = VoteRequest::new(vote, optional_log_id(request.last_log_id, "last_log_id")?);
-    converted.leadership_transfer = request.leadership_transfer;
+    if let Some(leader) = request.leadership_transfer_from {
+        converted.leadership_transfer_from = Some(vote_from_wire(Some(leader), "leadership_transfer_from")?);
+    }
     Ok(converted)
 }
 
@@ -162,27 +164,24 @@ pub(super) fn append_entries_from_wire(
     Ok(AppendEntriesRequest { vote, prev_log_id: previous, entries, leader_commit })
 }
 
-pub(super) fn append_result_to_wire(
-    result: StreamAppendResult<TypeConfig>,
-    applied_index: u64,
-) -> wire::AppendResponse {
+pub(super) fn append_result_to_wire(result: AppendResult<TypeConfig>, applied_index: u64) -> wire::AppendResponse {
     use wire::append_response::Result as Answer;
     let answer = match result {
         Ok(matched) => Answer::Matched(wire::Matched { log_id: matched.as_ref().map(log_id_to_wire) }),
-        Err(StreamAppendError::Conflict(log_id)) => Answer::Conflict(log_id_to_wire(&log_id)),
-        Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => Answer::Conflict(log_id_to_wire(&log_id)),
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
     };
     wire::AppendResponse { result: Some(answer), applied_index }
 }
 
-pub(super) fn append_result_from_wire(
-    response: wire::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, WireError> {
+pub(super) fn append_result_from_wire(response: wire::AppendResponse) -> Result<AppendResult<TypeConfig>, WireError> {
     use wire::append_response::Result as Answer;
     Ok(match response.result.ok_or(WireError::Missing("result"))? {
         Answer::Matched(matched) => Ok(optional_log_id(matched.log_id, "matched")?),
-        Answer::Conflict(log_id) => Err(StreamAppendError::Conflict(log_id_from_wire(log_id, "conflict")?)),
-        Answer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_wire(Some(vote), "higher_vote")?)),
+        Answer::Conflict(log_id) => {
+            Err(AppendError::Conflict { log_id: log_id_from_wire(log_id, "conflict")?, hint: None })
+        }
+        Answer::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(vote), "higher_vote")?)),
     })
 }
 
@@ -318,19 +317,20 @@ mod tests {
     #[test]
     fn a_vote_request_round_trips_with_committed_cleared() {
         let mut sent = VoteRequest::new(codec::vote(4, 3, true), Some(log_id_of(3, 1, 9)));
-        sent.leadership_transfer = true;
+        sent.leadership_transfer_from = Some(codec::vote(3, 1, true));
         let received = vote_request_from_wire(vote_request_to_wire(wire::Route::default(), &sent, false), 2).unwrap();
         assert_eq!(received.vote, codec::vote(4, 3, false));
-        assert_eq!((received.last_log_id, received.leadership_transfer), (sent.last_log_id, true));
+        assert_eq!(received.last_log_id, sent.last_log_id);
+        assert_eq!(received.leadership_transfer_from, sent.leadership_transfer_from);
     }
 
     #[test]
     fn every_append_response_round_trips() {
-        let answers: [StreamAppendResult<TypeConfig>; 4] = [
+        let answers: [AppendResult<TypeConfig>; 4] = [
             Ok(None),
             Ok(Some(log_id_of(1, 2, 3))),
-            Err(StreamAppendError::Conflict(log_id_of(4, 5, 6))),
-            Err(StreamAppendError::HigherVote(codec::vote(7, 8, true))),
+            Err(AppendError::Conflict { log_id: log_id_of(4, 5, 6), hint: None }),
+            Err(AppendError::HigherVote(codec::vote(7, 8, true))),
         ];
         for answer in answers {
             assert_eq!(append_result_from_wire(append_result_to_wire(answer.clone(), 1)).unwrap(), answer);
@@ -381,8 +381,9 @@ mod tests {
             vote_request_to_wire(route, &vote, true).encode_to_vec(),
             vote_response_to_wire(&answer, Some(3)).encode_to_vec(),
             append_result_to_wire(Ok(Some(log_id_of(1, 2, 3))), 1).encode_to_vec(),
-            append_result_to_wire(Err(StreamAppendError::Conflict(log_id_of(4, 5, 6))), 1).encode_to_vec(),
-            append_result_to_wire(Err(StreamAppendError::HigherVote(codec::vote(7, 8, true))), 1).encode_to_vec(),
+            append_result_to_wire(Err(AppendError::Conflict { log_id: log_id_of(4, 5, 6), hint: None }), 1)
+                .encode_to_vec(),
+            append_result_to_wire(Err(AppendError::HigherVote(codec::vote(7, 8, true))), 1).encode_to_vec(),
             transfer_request_to_wire(route, &transfer).encode_to_vec(),
             transfer_response_to_wire(&refusal).encode_to_vec(),
             transfer_response_to_wire(&not_flushed).encode_to_vec(),

@@ -111,7 +111,7 @@ async fn step_down(raft: Raft, term: u64) {
     let vote = Vote::new(term + 1, NOBODY);
     let mut request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 0)));
     // A late acknowledgement may have renewed the leader lease, which would otherwise reject the vote.
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(Vote::new_committed(term, *raft.node_id()));
     // An error means that the group has stopped.
     let _ = raft.vote(request).await;
 }

@@ -13,6 +13,7 @@
 //!   If the committed position is lost, the state machine replays fewer entries and catches up when it hears from the
 //!   leader. If a purge is lost, the entries that reappear are already covered by a snapshot.
 
+mod deferred;
 mod entry_cache;
 mod shared_cache;
 pub mod status;
@@ -32,6 +33,8 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use self::deferred::defer_if_large;
+pub(crate) use self::deferred::load_deferred;
 use self::shared_cache::SharedCache;
 use self::status::LogStatus;
 use super::codec;
@@ -234,6 +237,17 @@ impl LogStore {
         shared.cache.get(range.start..end, REPLICATE_BYTES_MAX).unwrap_or_default()
     }
 
+    /// Streams the entries that exist in `range`. They are read in chunks, because they may not all fit in memory.
+    pub fn stream<R: RangeBounds<u64>>(&self, range: R) -> impl Stream<Item = io::Result<Entry>> + Send + use<R> {
+        let range = index_range(&range);
+        let chunks = stream::try_unfold((self.clone(), range), |(store, range)| async move {
+            let entries = store.read(range.clone(), CHUNK_BYTES_MAX).await?;
+            let Some(last) = entries.last().map(|entry| entry.log_id.index) else { return Ok(None) };
+            Ok::<_, io::Error>(Some((stream::iter(entries.into_iter().map(Ok)), (store, last + 1..range.end))))
+        });
+        chunks.try_flatten()
+    }
+
     /// Reads the entries that exist in `range`, from the entry cache or from disk.
     async fn read(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let range = {
@@ -358,18 +372,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(if entries.first().is_some_and(|first| first.log_id.index == start) { entries } else { Vec::new() })
     }
 
-    /// Streams entries in chunks, because the backlog to apply after a restart or an election may not fit in memory.
+    /// Streams the entries that openraft is about to apply. Large proposals are left for the state machine to load.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let range = index_range(&range);
-        let chunks = stream::try_unfold((self.clone(), range), |(store, range)| async move {
-            let entries = store.read(range.clone(), CHUNK_BYTES_MAX).await?;
-            let Some(last) = entries.last().map(|entry| entry.log_id.index) else { return Ok(None) };
-            Ok::<_, io::Error>(Some((stream::iter(entries.into_iter().map(Ok)), (store, last + 1..range.end))))
-        });
-        chunks.try_flatten()
+        self.stream(range).map_ok(defer_if_large)
     }
 }
 

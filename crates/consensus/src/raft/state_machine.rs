@@ -28,6 +28,7 @@ mod lookahead;
 mod metrics;
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ use metrics::StateMachineMetrics;
 use openraft::storage::{
     ApplyResponder, EntryResponder, LogState, RaftLogStorage as _, RaftStateMachine, Snapshot as RaftSnapshot,
 };
-use openraft::{EntryPayload, LogIdOptionExt as _, OptionalSend, RaftLogReader as _, RaftSnapshotBuilder};
+use openraft::{EntryPayload, LogIdOptionExt as _, OptionalSend, RaftSnapshotBuilder};
 use prometheus::Registry;
 use tokio::sync::watch;
 
@@ -53,7 +54,7 @@ use super::error::DigestError;
 use super::leader_history::LeaderHistory;
 use super::log_hash::{self, HashedLogId};
 use super::log_retention::LogRetention;
-use super::log_store::LogStore;
+use super::log_store::{LogStore, load_deferred};
 use crate::identity::ClusterIdentity;
 use crate::prefetch::PrefetchPool;
 use crate::runtime::blocking;
@@ -101,6 +102,7 @@ pub struct StateMachine {
     retention: LogRetention,
     built: watch::Sender<BuiltSnapshot>,
     disk_full: DiskFullRetry,
+    log: Option<LogStore>,
     lookahead: Lookahead,
     disk_waits: DiskWaits,
     owner: Option<(ClusterIdentity, GroupId)>,
@@ -132,7 +134,8 @@ impl StateMachine {
         }
         observer.replaced(&machine);
         Ok(StateMachine {
-            lookahead: Lookahead::new(PrefetchPool::default(), &store, None),
+            log: None,
+            lookahead: Lookahead::new(PrefetchPool::default(), &store),
             disk_waits: DiskWaits::default(),
             store,
             machine,
@@ -156,9 +159,15 @@ impl StateMachine {
         StateMachine { owner: Some((cluster, group_id)), ..self }
     }
 
-    /// Makes prefetching use the node's pool, and look ahead in the replica's log.
-    pub(crate) fn with_prefetching(self, pool: PrefetchPool, log: LogStore) -> StateMachine {
-        StateMachine { lookahead: Lookahead::new(pool, &self.store, Some(log)), ..self }
+    /// Sets the replica's log, from which large entries are loaded and upcoming ones are prefetched. Required before
+    /// the state machine is passed to Raft.
+    pub fn with_log(self, log: LogStore) -> StateMachine {
+        StateMachine { log: Some(log), ..self }
+    }
+
+    /// Makes prefetching use the node's pool.
+    pub(crate) fn with_prefetch_pool(self, pool: PrefetchPool) -> StateMachine {
+        StateMachine { lookahead: Lookahead::new(pool, &self.store), ..self }
     }
 
     /// See [`Machine::keep_idle_producers`].
@@ -272,11 +281,11 @@ impl StateMachine {
         }
         let unapplied = self.last_applied.next_index()..log.read_committed().await?.next_index();
         let mut expected = unapplied.clone();
-        let entries = log.entries_stream(unapplied).await.map(move |entry| match entry? {
+        let entries = log.stream(unapplied).map(move |entry| match entry? {
             entry if expected.next() == Some(entry.log_id.index) => Ok((entry, None)),
             entry => Err(io::Error::other(format!("the log has a gap before entry {}", entry.log_id))),
         });
-        self.apply(Box::pin(entries.fuse())).await
+        self.apply(Box::pin(entries)).await
     }
 
     /// Creates a snapshot if the state machine is ahead of the log, and returns whether a snapshot was created. Call
@@ -360,13 +369,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
+        let mut entries = pin!(load_deferred(self.log.clone(), entries).fuse());
         while let Some(chunk) = Chunk::next(&mut entries, self.digests.next_index()).await? {
             self.metrics.apply_entries.observe(chunk.entries.len() as f64);
-            self.lookahead.prefetch(&self.machine, &self.store, &chunk).await;
+            self.lookahead.prefetch(&self.machine, &self.store, self.log.as_ref(), &chunk).await;
             let is_small = chunk.bytes <= SMALL_BYTES_MAX;
             let may_block = self.disk_waits.are_likely() || (!is_small && self.store.is_writing());
             let outcome = match chunk.bytes {

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::handle::Raft;
+use super::recovery_gate::RecoveryGate;
 
 /// How long a leader keeps sending heartbeats after a call to [`RaftTimers::require_heartbeats`].
 const HEARTBEAT_HOLD: Duration = Duration::from_secs(1);
@@ -43,6 +44,7 @@ pub struct RaftTimers(Arc<Inner>);
 
 struct Inner {
     raft: Raft,
+    gate: RecoveryGate,
     timers: watch::Sender<TimerMode>,
     needed_at: Mutex<Option<Instant>>,
     has_changed: AtomicBool,
@@ -51,9 +53,15 @@ struct Inner {
 
 impl RaftTimers {
     /// Creates a handle for a replica whose timers are currently running.
-    pub fn new(raft: &Raft, activity: Activity) -> RaftTimers {
-        let ((needed_at, has_changed), timers) = (Default::default(), watch::Sender::new(TimerMode::Running));
-        RaftTimers(Arc::new(Inner { raft: raft.clone(), timers, needed_at, has_changed, activity }))
+    pub fn new(raft: &Raft, gate: RecoveryGate, activity: Activity) -> RaftTimers {
+        RaftTimers(Arc::new(Inner {
+            raft: raft.clone(),
+            gate,
+            timers: watch::Sender::new(TimerMode::Running),
+            needed_at: Mutex::default(),
+            has_changed: AtomicBool::default(),
+            activity,
+        }))
     }
 
     /// Returns the node-wide flag that is set whenever any replica changes.
@@ -69,8 +77,15 @@ impl RaftTimers {
     /// Starts or stops the timers.
     pub fn set(&self, timers: TimerMode) {
         self.0.timers.send_if_modified(|present| {
-            self.0.raft.runtime_config().tick(timers == TimerMode::Running);
-            std::mem::replace(present, timers) != timers
+            // Each call to a switch wakes Raft.
+            if std::mem::replace(present, timers) == timers {
+                return false;
+            }
+
+            let is_running = timers == TimerMode::Running;
+            self.0.raft.runtime_config().tick(is_running);
+            self.0.gate.pause_elections(&self.0.raft, !is_running);
+            true
         });
     }
 

@@ -65,7 +65,7 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
     let proposer = Proposer::start(
         raft.clone(),
-        RaftTimers::new(&raft, Default::default()),
+        RaftTimers::new(&raft, Default::default(), Default::default()),
         clock.clone(),
         announcements.clone(),
         Default::default(),
@@ -113,7 +113,7 @@ async fn a_new_cluster_applies_its_first_command_with_the_newest_common_format()
     announcements.poll_members(&raft, &PeerLinks::new(PeerMetrics::new(&registry).unwrap()), &clock, route).await;
     let proposer = Proposer::start(
         raft.clone(),
-        RaftTimers::new(&raft, Default::default()),
+        RaftTimers::new(&raft, Default::default(), Default::default()),
         clock,
         announcements,
         Default::default(),
@@ -185,7 +185,7 @@ async fn a_node_of_another_cluster_is_refused_and_changes_no_vote() {
 
     let theirs = Some(Route { cluster_id: 8, ..route(2) });
     let vote = Some(RaftVote { term: 99, node_id: 1, committed: false });
-    let vote = VoteRequest { route: theirs, vote, leadership_transfer: true, ..VoteRequest::default() };
+    let vote = VoteRequest { route: theirs, vote, ..VoteRequest::default() };
     let refused = client.vote(vote).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(

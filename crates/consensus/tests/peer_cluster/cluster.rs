@@ -200,8 +200,8 @@ impl TestCluster {
             raft.clone(),
             log.clone(),
             snapshots,
-            gate,
-            RaftTimers::new(&raft, Default::default()),
+            gate.clone(),
+            RaftTimers::new(&raft, gate, Default::default()),
         );
         let listener = self.listeners.remove(&node).unwrap();
         listener.set_nonblocking(true).unwrap();

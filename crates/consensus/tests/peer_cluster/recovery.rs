@@ -60,7 +60,8 @@ async fn a_recovering_node_neither_votes_nor_campaigns_until_it_has_caught_up() 
     });
     for pre_vote in [false, true] {
         let vote = Some(RaftVote { term: 99, node_id: 2, committed: false });
-        let request = VoteRequest { route, vote, leadership_transfer: true, pre_vote, ..VoteRequest::default() };
+        let leadership_transfer_from = Some(RaftVote { term: 1, node_id: 1, committed: true });
+        let request = VoteRequest { route, vote, leadership_transfer_from, pre_vote, ..VoteRequest::default() };
         assert_eq!(client.vote(request).await.unwrap_err().code(), Code::Unavailable);
     }
     let from_leader = Some(RaftVote { term: 1, node_id: 1, committed: true });

@@ -22,7 +22,7 @@ async fn every_node_applies_all_writes() {
     leader.client_write(stores::queue()).await.unwrap();
     let bodies = (0..2_000_u32).map(|n| stores::message(n.to_be_bytes().to_vec()));
     let mut last = 0;
-    let mut written = leader.client_write_many(bodies).await.unwrap();
+    let mut written = leader.client_write_many(bodies, Default::default()).await.unwrap();
     while let Some(response) = written.next().await {
         last = response.unwrap().unwrap().log_id.index;
     }
@@ -45,7 +45,7 @@ async fn append_requests_are_pipelined() {
     cluster.wait(3, "the first entries are applied", |m| m.last_applied >= Some(before)).await;
     proxy.hold_answers(true);
     let proposals = (0..REQUESTS).map(|n| stores::message(n.to_be_bytes().to_vec()));
-    let written = leader.client_write_many(proposals).await.unwrap();
+    let written = leader.client_write_many(proposals, Default::default()).await.unwrap();
     assert_eq!(
         written.filter(|response| std::future::ready(matches!(response, Ok(Ok(_))))).count().await as u64,
         REQUESTS

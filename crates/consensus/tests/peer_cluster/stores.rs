@@ -41,6 +41,7 @@ pub fn open(directory: &Path) -> (LogStore, StateMachine, PathBuf, Hold) {
     let snapshots = state.snapshot_directory().to_path_buf();
     let hold = Box::new((log, state.reader()));
     let state_machine = StateMachine::open(state, Arc::new(NoopObserver), &prometheus::Registry::new()).unwrap();
+    let state_machine = state_machine.with_log(log_store.clone());
     (log_store, state_machine, snapshots, hold)
 }
 

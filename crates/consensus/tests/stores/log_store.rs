@@ -190,7 +190,7 @@ async fn an_append_request_is_bounded_in_bytes() {
         assert!((3..=4).contains(&count), "{count} entries");
         assert_eq!(store.limited_get_log_entries(10, 11).await.unwrap().len(), 1, "expected one oversized entry");
         assert_eq!(store.try_get_log_entries(0..11).await.unwrap().len(), 11, "a full read has no size limit");
-        let streamed: Vec<Entry> = store.entries_stream(0..11).await.try_collect().await.unwrap();
+        let streamed: Vec<Entry> = store.stream(0..11).try_collect().await.unwrap();
         assert_eq!(streamed, [large(0..10), vec![entry(1, 10, 3 * REPLICATE_BYTES_MAX)]].concat());
     }
 }

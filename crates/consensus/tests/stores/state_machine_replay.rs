@@ -6,13 +6,14 @@ use std::sync::Arc;
 use dwell_consensus::raft::codec::log_id_of;
 use dwell_consensus::raft::state_machine::StateMachine;
 use dwell_consensus::types::{Entry, Proposal};
-use dwell_machine::MemoryStore;
+use dwell_machine::{Batch, Command, Content, DeclareQueue, MemoryStore, Publish, PublishMessage};
 use dwell_test_support::stores::{copy_directory, rows};
+use futures::TryStreamExt as _;
 use openraft::EntryPayload;
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{RaftLogReader as _, RaftLogStorageExt as _, RaftSnapshotBuilder, RaftStateMachine};
 
 use crate::stores::support::workload::{Random, Workload};
-use crate::stores::support::{Recorder, applied, apply, open_observed, open_state, transfer};
+use crate::stores::support::{Recorder, applied, apply, open_log, open_observed, open_state, transfer};
 
 const ENTRIES: usize = 600;
 
@@ -46,6 +47,48 @@ async fn a_log_produces_the_same_rows_and_effects_on_disk_as_in_memory() {
         assert!(observed.effects.len() > 100, "the workload should produce many effects");
         assert_eq!(observed.next_wake_ms, machine.machine().next_wake_ms());
     }
+}
+
+#[tokio::test]
+async fn a_backlog_of_large_entries_is_applied_without_being_held_in_memory() {
+    let publish = |bytes: usize| {
+        let content = Content { body: vec![7; bytes].into(), ..Content::default() };
+        let message = PublishMessage { routing_key: "q".into(), content, ..PublishMessage::default() };
+        Command::Publish(Publish { messages: vec![message], producer: None })
+    };
+    let declare = Command::DeclareQueue(DeclareQueue { queue: "q".into(), ..DeclareQueue::default() });
+    let commands = [declare].into_iter().chain([10, 5000, 900_000].repeat(12).into_iter().map(publish));
+    let entries: Vec<Entry> = (0..)
+        .zip(commands)
+        .map(|(index, command)| Entry {
+            log_id: log_id_of(1, 1, index),
+            payload: EntryPayload::Normal(Proposal::new(Batch::encode(1, [command]))),
+        })
+        .collect();
+
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = open_log(&directory.path().join("log"));
+    log.blocking_append(entries.clone()).await.unwrap();
+    log.release_cache();
+
+    // This is how openraft reads the entries of an apply call.
+    let held: Vec<Entry> = log.entries_stream(..).await.try_collect().await.unwrap();
+    let size = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.batch().len(),
+        _ => 0,
+    };
+    assert!(held.iter().map(size).sum::<usize>() < 5000);
+
+    let mut expected = open_state(&directory.path().join("expected")).unwrap();
+    apply(&mut expected, &entries).await.unwrap();
+    let mut machine = open_state(&directory.path().join("state")).unwrap().with_log(log);
+    apply(&mut machine, &held).await.unwrap();
+    assert_eq!(position(&mut machine).await, entries.len());
+    assert!(rows(machine.store()) == rows(expected.store()));
+
+    let empty_log = open_log(&directory.path().join("empty"));
+    let mut machine = open_state(&directory.path().join("other")).unwrap().with_log(empty_log);
+    assert!(apply(&mut machine, &held).await.is_err(), "an entry must never be skipped");
 }
 
 #[tokio::test]

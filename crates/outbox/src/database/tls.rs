@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio_postgres_rustls::MakeRustlsConnect;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -98,7 +98,7 @@ impl Tls {
     /// Returns the connector for one connection, and its verifier. Reads the files on each call, so that a rotation
     /// needs no restart.
     pub fn connector(&self) -> Result<(MakeRustlsConnect, Arc<Verifier>), ConnectError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(dwell_transport::crypto_provider());
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match &self.authority {
             Some(path) => read_certificates(AUTHORITY, path)?,

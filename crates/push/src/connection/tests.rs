@@ -168,7 +168,9 @@ async fn serve_tls() -> (u16, tempfile::NamedTempFile) {
     assert!(read_authorities(file.path()).is_err());
     std::fs::write(file.path(), identity.cert.pem()).unwrap();
     let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![identity.cert.der().clone()], key);
+    let builder = ServerConfig::builder_with_provider(Arc::new(dwell_transport::crypto_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = builder.with_single_cert(vec![identity.cert.der().clone()], key);
     let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();

@@ -12,7 +12,6 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -105,8 +104,8 @@ fn stored(secret: &Secret) -> Result<String, PasswordError> {
 
 fn hash_blocking(password: &[u8]) -> Result<String, PasswordError> {
     let failed = |error: argon2::password_hash::Error| PasswordError::Hash(error.to_string());
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(failed)?;
-    Ok(Argon2::default().hash_password(password, &salt).map_err(failed)?.to_string())
+    let salt = rand::random::<[u8; 16]>();
+    Ok(Argon2::default().hash_password_with_salt(password, &salt).map_err(failed)?.to_string())
 }
 
 fn verify_password(stored: &str, password: &str) -> bool {

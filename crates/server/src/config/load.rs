@@ -92,8 +92,7 @@ impl Config {
         let mut unknown = misspelled_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
         let mut figment = Figment::from(Serialized::defaults(Config::default()));
         if let Some(file) = file {
-            // With `file_exact`, a missing file is an error instead of an empty configuration.
-            let content = Figment::from(Toml::file_exact(file));
+            let content = Figment::from(Toml::file(file).search(false).required(true));
             unknown.extend(unknown_keys(&content.extract::<Dict>().map_err(Box::new)?, file));
             figment = figment.merge(content);
         }

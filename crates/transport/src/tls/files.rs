@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
@@ -76,7 +76,7 @@ impl TlsFiles {
     }
 
     pub(super) fn build(&self, client_auth: &ClientAuth, contents: Vec<Vec<u8>>) -> Result<Material, TlsError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(super::crypto_provider());
         let mut files = self.paths(client_auth).zip(contents.iter().map(Vec::as_slice));
         let identity = match &self.identity {
             Some(_) => {

@@ -114,7 +114,7 @@ impl RunOutcome {
 /// Builds the summary table, with one row per run.
 pub fn table(outcomes: &[RunOutcome]) -> Table {
     let mut table = Table::new();
-    table.load_preset(UTF8_FULL_CONDENSED);
+    table.load_style(UTF8_FULL_CONDENSED);
     table.set_header([
         "run",
         "seed",

@@ -12,7 +12,7 @@ use dwell_proto::peer::append_request::Part;
 use futures::{Stream, StreamExt, stream};
 use openraft::base::BoxStream;
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
@@ -57,7 +57,7 @@ const NO_SPACE_BACKOFF: Duration = Duration::from_millis(500);
 /// The follower's responses, in request order.
 pub(crate) type AppendAnswers<'s> = BoxStream<'s, AppendAnswer>;
 
-type AppendAnswer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendAnswer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Sends the requests from `input` and returns the follower's responses in the same order. A request that is coalesced
 /// into a later one gets no response of its own.

@@ -13,7 +13,6 @@ use crate::types::FairnessKey;
 pub(super) struct Lookahead {
     /// This must not be the prefetcher of client requests, which hold their shares while they wait for this task.
     prefetcher: Prefetcher,
-    log: Option<LogStore>,
     /// The index of the first entry that has not been prefetched.
     next_index: u64,
     /// Whether the last prefetch had to load rows.
@@ -21,15 +20,15 @@ pub(super) struct Lookahead {
 }
 
 impl Lookahead {
-    pub fn new(pool: PrefetchPool, store: &StateStore, log: Option<LogStore>) -> Lookahead {
-        Lookahead { prefetcher: Prefetcher::new(pool, store), log, next_index: 0, has_loaded: false }
+    pub fn new(pool: PrefetchPool, store: &StateStore) -> Lookahead {
+        Lookahead { prefetcher: Prefetcher::new(pool, store), next_index: 0, has_loaded: false }
     }
 
     /// Prefetches the rows for a chunk.
     ///
     /// A follower is given entries to apply as they are committed, often one at a time. It would fall behind if it
     /// waited for the disk once for each, so the entries that have been appended since are included.
-    pub async fn prefetch(&mut self, machine: &Machine, store: &StateStore, chunk: &Chunk) {
+    pub async fn prefetch(&mut self, machine: &Machine, store: &StateStore, log: Option<&LogStore>, chunk: &Chunk) {
         let mut commands: Vec<&Command> = Vec::new();
         let mut lookups = 0;
         for decoded in &chunk.entries {
@@ -42,7 +41,10 @@ impl Lookahead {
         let Some(last) = chunk.entries.last().filter(|_| lookups > 0) else { return };
         self.next_index = last.entry.log_id.index + 1;
 
-        let appended = if self.has_loaded { self.read_appended(lookups) } else { Vec::new() };
+        let appended = match log {
+            Some(log) if self.has_loaded => self.read_appended(log, lookups),
+            _ => Vec::new(),
+        };
         commands.extend(&appended);
         let selection = self.prefetcher.select(&commands);
         let run_probe = |lookups| std::future::ready(prefetch::probe(machine, store, lookups));
@@ -50,9 +52,8 @@ impl Lookahead {
     }
 
     /// Returns the commands with lookups from the next entries, until they fill a chunk that already has `lookups`.
-    fn read_appended(&mut self, mut lookups: usize) -> Vec<Command> {
+    fn read_appended(&mut self, log: &LogStore, mut lookups: usize) -> Vec<Command> {
         let mut commands = Vec::new();
-        let Some(log) = &self.log else { return commands };
         for entry in log.cached(self.next_index..self.next_index + ENTRIES_MAX as u64) {
             if lookups >= LOOKUPS_FULL {
                 break;

@@ -120,11 +120,10 @@ fn an_error_names_the_field_the_item_and_the_remedy() {
 }
 
 #[test]
-fn misleading_expressions_that_the_oracle_accepts_are_refused() {
+fn misleading_expressions_are_refused() {
     for text in
         ["*/90 * * * *", "0 */36 * * *", "0 9 1 JAN1 *", "0 9 * MON *", "0 9 MON-FRI * *", "0 9 1 * JAN", "0 , * * *"]
     {
-        assert!(oracle::times(text).is_ok(), "{text}");
         refusal(text);
     }
 }
