@@ -32,17 +32,15 @@ lateness: build setup-bench-lateness ## compare delayed delivery with RabbitMQ a
 	$(LATENESS) --systems dwell,nats --only "5-15 s delays" "shuffled, 100 B" --burst 100k --burst-publish-rate 3000
 	$(TOOLS_DIR)/bench/bin/python plot_lateness.py $(LATENESS_OUTPUT)/results.jsonl $(ROOT)/docs/images/lateness.svg
 
-clients: export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
 clients: release-server setup-bench-clients ## compare the Go and TypeScript clients with their peers: ROUNDS (5)
 	cd $(ROOT)/sdks/typescript && npm ci && npm run build && cd bench && npm ci
 	mkdir -p $(ROOT)/target/bench
-	cd $(ROOT) && GOTOOLCHAIN=auto PYTHONPATH=tests/amqp/diff TMPDIR=$(ROOT)/target/bench python3 -B bench/sdk_clients.py \
+	cd $(ROOT) && PYTHONPATH=tests/amqp/diff TMPDIR=$(ROOT)/target/bench python3 -B bench/sdk_clients.py \
 		$(RELEASE_SERVER) $(TOOLS_DIR)/rabbitmq $(or $(ROUNDS),5)
 
 push: export FEATURES := full
-push: export PATH := $(TOOLS_DIR)/go/bin:$(PATH)
 push: release-server setup-sdk-go ## compare HTTP push with a Go worker that makes the same requests: ROUNDS (5)
-	GOTOOLCHAIN=auto go -C $(ROOT)/sdks/go/bench run ./push -dwell $(RELEASE_SERVER) -rounds $(or $(ROUNDS),5) $(ARGS)
+	go -C $(ROOT)/sdks/go/bench run ./push -dwell $(RELEASE_SERVER) -rounds $(or $(ROUNDS),5) $(ARGS)
 
 console: build ## measure the timeline's latency and the cost of open consoles: ROUNDS (12)
 	cd $(ROOT) && $(BENCH) console --rounds $(or $(ROUNDS),12) $(ARGS)

@@ -1,8 +1,6 @@
 include ../tools/common.mk
 
 export DWELL_BINARY = $(SERVER)
-# tools/setup installs Node.js only if the system's is missing or too old, so that copy takes precedence.
-export PATH := $(TOOLS_DIR)/node/bin:$(PATH)
 
 assets: setup-console ## rebuild crates/http/assets, which the server embeds
 	npm run build

@@ -18,7 +18,6 @@ binary: setup-build setup-dist-binary ## build target/dist/bin/dwell with every 
 	cd $(TARGET)/dist/bin && objcopy --only-keep-debug --compress-debug-sections=zlib ../dwell dwell.debug
 	cd $(TARGET)/dist/bin && objcopy --strip-all --add-gnu-debuglink=dwell.debug ../dwell dwell
 
-packages: export PATH := $(TOOLS_DIR)/node/bin:$(PATH)
 packages: binary setup-dist ## build every package of a release in target/packages: SKIP=image
 	cd $(ROOT) && SUDO=$(SUDO) deploy/packages/build $(TARGET)/dist/bin $(TARGET)/packages
 

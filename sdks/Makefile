@@ -2,8 +2,6 @@ include ../tools/common.mk
 
 SDKS ?= rust python go typescript
 export DWELL_BINARY = $(SERVER)
-# tools/setup installs these toolchains only if the system's are missing or too old, so its copies take precedence.
-export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH)
 DRIVER = $(CARGO) test $(EVERYTHING) --test driver
 
 # The conformance scenarios mostly wait for timers and failovers, so the clients run them concurrently.
@@ -19,7 +17,7 @@ python: server setup-sdks
 	celery/check $(TOOLS_DIR)/sdks/bin
 
 go: server setup-sdk-go
-	GOTOOLCHAIN=auto go/check
+	go/check
 
 typescript: server setup-sdk-typescript
 	typescript/check
