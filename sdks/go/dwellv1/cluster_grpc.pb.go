@@ -44,11 +44,11 @@ type ClusterClient interface {
 	//
 	// Errors:
 	//
-	//   - `FAILED_PRECONDITION`: The node is already past the index or too far behind it.
-	//   - `RESOURCE_EXHAUSTED`: Too many digest calls are waiting.
-	//   - `DEADLINE_EXCEEDED`: The log did not reach the index in time. On an idle cluster, the log advances while a digest
-	//     call is waiting on the leader.
-	//   - `UNAVAILABLE`: The node cannot replicate from its leader.
+	// - `FAILED_PRECONDITION`: The node is already past the index or too far behind it.
+	// - `RESOURCE_EXHAUSTED`: Too many digest calls are waiting.
+	// - `DEADLINE_EXCEEDED`: The log did not reach the index in time. On an idle cluster, the log advances while a digest
+	//   call is waiting on the leader.
+	// - `UNAVAILABLE`: The node cannot replicate from its leader.
 	GetStateDigest(ctx context.Context, in *GetStateDigestRequest, opts ...grpc.CallOption) (*GetStateDigestResponse, error)
 	// Creates a snapshot of the node's applied state so that the log can be purged up to that point. Returns once the
 	// snapshot is complete.
@@ -179,11 +179,11 @@ type ClusterServer interface {
 	//
 	// Errors:
 	//
-	//   - `FAILED_PRECONDITION`: The node is already past the index or too far behind it.
-	//   - `RESOURCE_EXHAUSTED`: Too many digest calls are waiting.
-	//   - `DEADLINE_EXCEEDED`: The log did not reach the index in time. On an idle cluster, the log advances while a digest
-	//     call is waiting on the leader.
-	//   - `UNAVAILABLE`: The node cannot replicate from its leader.
+	// - `FAILED_PRECONDITION`: The node is already past the index or too far behind it.
+	// - `RESOURCE_EXHAUSTED`: Too many digest calls are waiting.
+	// - `DEADLINE_EXCEEDED`: The log did not reach the index in time. On an idle cluster, the log advances while a digest
+	//   call is waiting on the leader.
+	// - `UNAVAILABLE`: The node cannot replicate from its leader.
 	GetStateDigest(context.Context, *GetStateDigestRequest) (*GetStateDigestResponse, error)
 	// Creates a snapshot of the node's applied state so that the log can be purged up to that point. Returns once the
 	// snapshot is complete.
@@ -450,16 +450,16 @@ type MembershipClient interface {
 	//
 	// Errors:
 	//
-	//   - `FAILED_PRECONDITION`: Too few voters in the new configuration are reachable, or the node did not catch up in
-	//     time. In the latter case, the node remains a learner and the call can be retried.
+	// - `FAILED_PRECONDITION`: Too few voters in the new configuration are reachable, or the node did not catch up in
+	//   time. In the latter case, the node remains a learner and the call can be retried.
 	AddMember(ctx context.Context, in *AddMemberRequest, opts ...grpc.CallOption) (*AddMemberResponse, error)
 	// Demotes a node to a learner and then removes it. Succeeds if the node is not a member.
 	//
 	// Errors:
 	//
-	//   - `UNAVAILABLE`: The node was the leader and has transferred leadership. Retry the call on the new leader.
-	//   - `FAILED_PRECONDITION`: The node is the last voter, too few of the remaining voters are reachable, the node is
-	//     reachable and still hosts namespace replicas, or it is unreachable and a namespace cannot operate without it.
+	// - `UNAVAILABLE`: The node was the leader and has transferred leadership. Retry the call on the new leader.
+	// - `FAILED_PRECONDITION`: The node is the last voter, too few of the remaining voters are reachable, the node is
+	//   reachable and still hosts namespace replicas, or it is unreachable and a namespace cannot operate without it.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
 	// Transfers leadership to another voter.
 	//
@@ -528,16 +528,16 @@ type MembershipServer interface {
 	//
 	// Errors:
 	//
-	//   - `FAILED_PRECONDITION`: Too few voters in the new configuration are reachable, or the node did not catch up in
-	//     time. In the latter case, the node remains a learner and the call can be retried.
+	// - `FAILED_PRECONDITION`: Too few voters in the new configuration are reachable, or the node did not catch up in
+	//   time. In the latter case, the node remains a learner and the call can be retried.
 	AddMember(context.Context, *AddMemberRequest) (*AddMemberResponse, error)
 	// Demotes a node to a learner and then removes it. Succeeds if the node is not a member.
 	//
 	// Errors:
 	//
-	//   - `UNAVAILABLE`: The node was the leader and has transferred leadership. Retry the call on the new leader.
-	//   - `FAILED_PRECONDITION`: The node is the last voter, too few of the remaining voters are reachable, the node is
-	//     reachable and still hosts namespace replicas, or it is unreachable and a namespace cannot operate without it.
+	// - `UNAVAILABLE`: The node was the leader and has transferred leadership. Retry the call on the new leader.
+	// - `FAILED_PRECONDITION`: The node is the last voter, too few of the remaining voters are reachable, the node is
+	//   reachable and still hosts namespace replicas, or it is unreachable and a namespace cannot operate without it.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
 	// Transfers leadership to another voter.
 	//

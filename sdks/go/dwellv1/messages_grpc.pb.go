@@ -60,13 +60,13 @@ type MessagesClient interface {
 	//
 	// Errors:
 	//
-	//   - `NOT_FOUND`: An exchange, or a queue addressed through the default exchange, does not exist.
-	//   - `PERMISSION_DENIED`: An exchange is internal.
-	//   - `FAILED_PRECONDITION`: A mandatory message reaches no queue, or the producer sequence is out of order or was used
-	//     for a different request. See `ProducerSequence`.
-	//   - `INVALID_ARGUMENT`: A message exceeds a limit or would reach more than 1,000 queues, or the batch is too
-	//     expensive to route. For example, a batch must not create more than 10,000 copies, or more than 5,000 copies if it
-	//     reaches more than 100 queues. The error for such a batch contains "publish fewer at a time".
+	// - `NOT_FOUND`: An exchange, or a queue addressed through the default exchange, does not exist.
+	// - `PERMISSION_DENIED`: An exchange is internal.
+	// - `FAILED_PRECONDITION`: A mandatory message reaches no queue, or the producer sequence is out of order or was used
+	//   for a different request. See `ProducerSequence`.
+	// - `INVALID_ARGUMENT`: A message exceeds a limit or would reach more than 1,000 queues, or the batch is too
+	//   expensive to route. For example, a batch must not create more than 10,000 copies, or more than 5,000 copies if it
+	//   reaches more than 100 queues. The error for such a batch contains "publish fewer at a time".
 	Publish(ctx context.Context, in *PublishRequest, opts ...grpc.CallOption) (*PublishResponse, error)
 	// Publishes batches over a stream for higher throughput.
 	//
@@ -321,13 +321,13 @@ type MessagesServer interface {
 	//
 	// Errors:
 	//
-	//   - `NOT_FOUND`: An exchange, or a queue addressed through the default exchange, does not exist.
-	//   - `PERMISSION_DENIED`: An exchange is internal.
-	//   - `FAILED_PRECONDITION`: A mandatory message reaches no queue, or the producer sequence is out of order or was used
-	//     for a different request. See `ProducerSequence`.
-	//   - `INVALID_ARGUMENT`: A message exceeds a limit or would reach more than 1,000 queues, or the batch is too
-	//     expensive to route. For example, a batch must not create more than 10,000 copies, or more than 5,000 copies if it
-	//     reaches more than 100 queues. The error for such a batch contains "publish fewer at a time".
+	// - `NOT_FOUND`: An exchange, or a queue addressed through the default exchange, does not exist.
+	// - `PERMISSION_DENIED`: An exchange is internal.
+	// - `FAILED_PRECONDITION`: A mandatory message reaches no queue, or the producer sequence is out of order or was used
+	//   for a different request. See `ProducerSequence`.
+	// - `INVALID_ARGUMENT`: A message exceeds a limit or would reach more than 1,000 queues, or the batch is too
+	//   expensive to route. For example, a batch must not create more than 10,000 copies, or more than 5,000 copies if it
+	//   reaches more than 100 queues. The error for such a batch contains "publish fewer at a time".
 	Publish(context.Context, *PublishRequest) (*PublishResponse, error)
 	// Publishes batches over a stream for higher throughput.
 	//

@@ -56,10 +56,10 @@ type NamespacesClient interface {
 	//
 	// Errors:
 	//
-	//   - `ALREADY_EXISTS`: The namespace exists with a different replica count or different zones.
-	//   - `FAILED_PRECONDITION`: There are fewer nodes than replicas, a zone has no nodes, or a member's version does not
-	//     support namespaces.
-	//   - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
+	// - `ALREADY_EXISTS`: The namespace exists with a different replica count or different zones.
+	// - `FAILED_PRECONDITION`: There are fewer nodes than replicas, a zone has no nodes, or a member's version does not
+	//   support namespaces.
+	// - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
 	CreateNamespace(ctx context.Context, in *CreateNamespaceRequest, opts ...grpc.CallOption) (*CreateNamespaceResponse, error)
 	// Creates a paused namespace from a backup or an archive. Users and permissions are not restored.
 	//
@@ -250,10 +250,10 @@ type NamespacesServer interface {
 	//
 	// Errors:
 	//
-	//   - `ALREADY_EXISTS`: The namespace exists with a different replica count or different zones.
-	//   - `FAILED_PRECONDITION`: There are fewer nodes than replicas, a zone has no nodes, or a member's version does not
-	//     support namespaces.
-	//   - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
+	// - `ALREADY_EXISTS`: The namespace exists with a different replica count or different zones.
+	// - `FAILED_PRECONDITION`: There are fewer nodes than replicas, a zone has no nodes, or a member's version does not
+	//   support namespaces.
+	// - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
 	CreateNamespace(context.Context, *CreateNamespaceRequest) (*CreateNamespaceResponse, error)
 	// Creates a paused namespace from a backup or an archive. Users and permissions are not restored.
 	//

@@ -43,9 +43,9 @@ type TimeClient interface {
 	//
 	// Errors:
 	//
-	//   - `FAILED_PRECONDITION`: Cluster time has been set since `expected_epoch`, or differs from the expected time by
-	//     more than 10 minutes, or the server is a test server.
-	//   - `ABORTED`: The previous change is still being applied.
+	// - `FAILED_PRECONDITION`: Cluster time has been set since `expected_epoch`, or differs from the expected time by
+	//   more than 10 minutes, or the server is a test server.
+	// - `ABORTED`: The previous change is still being applied.
 	SetClusterTime(ctx context.Context, in *SetClusterTimeRequest, opts ...grpc.CallOption) (*SetClusterTimeResponse, error)
 	// Advances a namespace's manual clock on a test server (`dwell test-server`), as if the time had passed. The
 	// `dwell-namespace` metadata selects the namespace. Requires an administrator.
@@ -106,9 +106,9 @@ type TimeServer interface {
 	//
 	// Errors:
 	//
-	//   - `FAILED_PRECONDITION`: Cluster time has been set since `expected_epoch`, or differs from the expected time by
-	//     more than 10 minutes, or the server is a test server.
-	//   - `ABORTED`: The previous change is still being applied.
+	// - `FAILED_PRECONDITION`: Cluster time has been set since `expected_epoch`, or differs from the expected time by
+	//   more than 10 minutes, or the server is a test server.
+	// - `ABORTED`: The previous change is still being applied.
 	SetClusterTime(context.Context, *SetClusterTimeRequest) (*SetClusterTimeResponse, error)
 	// Advances a namespace's manual clock on a test server (`dwell test-server`), as if the time had passed. The
 	// `dwell-namespace` metadata selects the namespace. Requires an administrator.
