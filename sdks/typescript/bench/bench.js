@@ -95,10 +95,7 @@ async function bullmq(name, acknowledged) {
 /** Runs one round, and returns its throughput in messages per second. */
 async function round(open) {
   let [unsent, unacknowledged] = [messages, messages];
-  let finish;
-  const finished = new Promise((resolve) => {
-    finish = resolve;
-  });
+  const { promise: finished, resolve: finish } = Promise.withResolvers();
   const broker = await open(`bench-${randomUUID()}`, () => --unacknowledged === 0 && finish());
   const publisher = async () => {
     while (unsent-- > 0) await broker.publish();

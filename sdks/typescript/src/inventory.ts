@@ -94,7 +94,7 @@ export async function mutate(
   const { messageId, sequence } = select(context, queue, ref);
   const sequences = sequence === undefined ? undefined : { sequences: [sequence] };
   const results: MutationResult[] = [];
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     const target = Target.create({ queue, messageId, sequences, revoke, after: results.at(-1)?.handle?.sequence });
     const page = await call(target).catch((cause) => {
       if (results.length === 0) throw cause;

@@ -138,10 +138,7 @@ export class Mutator {
 
   async #sendBatch(calls: Call[]): Promise<void> {
     let maybeApplied = false;
-    let end = () => {};
-    const ended = new Promise<void>((resolve) => {
-      end = resolve;
-    });
+    const { promise: ended, resolve: end } = Promise.withResolvers<void>();
     const options = {
       appliesInParts: true,
       onUncertain: () => {

@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { connect, NotFound, PublishAllError } from "dwell-client";
-import { deferred, until, useServer } from "./support.js";
+import { until, useServer } from "./support.js";
 
 const namespace = useServer();
 
 async function* oneMessageThenIdle() {
   yield { data: "a" };
-  await deferred().promise;
+  await Promise.withResolvers<void>().promise;
 }
 
 test("publishAll reports a failure while its source is idle", async () => {

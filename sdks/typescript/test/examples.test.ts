@@ -13,7 +13,7 @@ function start(t: TestContext, name: string, env: NodeJS.ProcessEnv) {
   const child = spawn(process.execPath, [path], { env, stdio: ["ignore", "pipe", "inherit"] });
   t.after(() => child.kill("SIGKILL"));
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
-  return { child, readLine: async (): Promise<string> => (await lines.next()).value };
+  return { child, readLine: async () => (await lines.next()).value ?? assert.fail(`${name} has exited`) };
 }
 
 // Between two lines of output, one message waits for the clock.

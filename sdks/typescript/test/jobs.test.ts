@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { Jobs, type Middleware, Reject } from "dwell-client";
-import { deferred, useServer } from "./support.js";
+import { useServer } from "./support.js";
 
 const namespace = useServer();
 
@@ -87,7 +87,7 @@ test("a message of many lines does not displace the frames of a stack trace", as
 test("the log omits the properties of an error, which can hold credentials", async (t) => {
   const queue = await (await namespace()).client.queue("jobs").declare();
   await queue.publish("a");
-  const logged = deferred<string>();
+  const logged = Promise.withResolvers<string>();
   t.mock.method(console, "error", logged.resolve);
   const worker = queue.work(() => Promise.reject(Object.assign(new Error("denied"), { token: "hunter2" })));
   const text = await logged.promise;

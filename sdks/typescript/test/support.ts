@@ -14,14 +14,6 @@ export function useServer(): () => Promise<TestNamespace> {
   return async () => (await server).createNamespace();
 }
 
-export function deferred<T = void>(): { promise: Promise<T>; resolve(value: T): void } {
-  let resolve: (value: T) => void = () => {};
-  const promise = new Promise<T>((settle) => {
-    resolve = settle;
-  });
-  return { promise, resolve };
-}
-
 /** Polls the server until `condition` holds. The test runner's timeout ends the wait. */
 export async function until(condition: () => Promise<boolean>): Promise<void> {
   while (!(await condition()));

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { trace } from "@opentelemetry/api";
 import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import { LeaseLost, runUntilSignal, Snooze } from "dwell-client";
-import { deferred, START, until, useServer } from "./support.js";
+import { START, until, useServer } from "./support.js";
 
 const namespace = useServer();
 const logger = { warn() {}, error() {} };
@@ -17,7 +17,7 @@ test("a handler runs in the publisher's trace after a delay", async () => {
     await queue.publish("a", { delay: "30d" });
     return span.spanContext().traceId;
   });
-  const seen = deferred<string | undefined>();
+  const seen = Promise.withResolvers<string | undefined>();
   queue.work(() => seen.resolve(trace.getActiveSpan()?.spanContext().traceId));
   await space.advance("30d");
   assert.equal(await seen.promise, published);
@@ -25,7 +25,7 @@ test("a handler runs in the publisher's trace after a delay", async () => {
 
 test("revoking a message aborts its handler's signal", async () => {
   const queue = await (await namespace()).client.queue("jobs").declare();
-  const started = deferred();
+  const started = Promise.withResolvers<void>();
   const worker = queue.work(async ({ signal }) => {
     started.resolve();
     await once(signal, "abort");
@@ -41,7 +41,7 @@ test("revoking a message aborts its handler's signal", async () => {
 test("a worker runs `concurrency` handlers, and finishes them on SIGTERM", async () => {
   const queue = await (await namespace()).client.queue("jobs").declare();
   await queue.publishAll(Array(5).fill({ data: "a" }));
-  const [full, release] = [deferred(), deferred()];
+  const [full, release] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   let running = 0;
   const handler = () => {
     if (++running === 3) full.resolve();
@@ -78,7 +78,7 @@ test("a snooze that the server refuses counts as a failure", async () => {
 });
 
 test("a worker that is waiting for the cluster can be closed", async () => {
-  const warned = deferred<string>();
+  const warned = Promise.withResolvers<string>();
   const client = (await namespace()).connect({
     servers: "127.0.0.1:1",
     timeout: 100,
@@ -91,7 +91,7 @@ test("a worker that is waiting for the cluster can be closed", async () => {
 });
 
 test("a failure records its causes, stack trace and worker, and the log names the message ID", async () => {
-  const logged = deferred<string>();
+  const logged = Promise.withResolvers<string>();
   const client = (await namespace()).connect({ logger: { ...logger, error: logged.resolve } });
   const queue = await client.queue("jobs").declare();
   await queue.publish("a", { id: "order-7" });
@@ -110,7 +110,7 @@ test("a failure records its causes, stack trace and worker, and the log names th
 test("after `shutdownTimeout`, a stuck handler is aborted and its message is requeued without an attempt", async () => {
   const queue = await (await namespace()).connect({ logger }).queue("jobs").declare();
   await queue.publish("a", { id: "x" });
-  const [started, controller] = [deferred<AbortSignal>(), new AbortController()];
+  const [started, controller] = [Promise.withResolvers<AbortSignal>(), new AbortController()];
   const options = { shutdownTimeout: 1, signal: controller.signal };
   const worker = queue.work(({ signal }) => new Promise(() => started.resolve(signal)), options);
   const signal = await started.promise;

@@ -1,7 +1,7 @@
 // The description of a failed attempt that the server stores with the message.
 
 import { hostname } from "node:os";
-import { inspect, types } from "node:util";
+import { inspect } from "node:util";
 import { rejectUnknown, text } from "../convert.js";
 
 const ERROR_BYTES_MAX = 1024;
@@ -54,7 +54,7 @@ export function logText(thrown: unknown): string {
 
 /** Also recognizes errors from another realm, such as those of Node.js itself under Jest. */
 function isError(value: unknown): value is Error & { errors?: unknown } {
-  return value instanceof Error || types.isNativeError(value);
+  return value instanceof Error || Error.isError(value);
 }
 
 function withCauses(error: unknown): unknown[] {

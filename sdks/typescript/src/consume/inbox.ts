@@ -15,11 +15,9 @@ export class Inbox {
   // generation. Removal from the middle takes linear time, but is rare and bounded by the prefetch limit.
   readonly #leases: Lease[] = [];
   readonly #waiters: Waiter[] = [];
-  #onClosed: (error?: Error) => void = () => {};
+  readonly #closure = Promise.withResolvers<Error | undefined>();
   /** Resolves when the inbox closes, with the error that closed it, if any. */
-  readonly whenClosed = new Promise<Error | undefined>((resolve) => {
-    this.#onClosed = resolve;
-  });
+  readonly whenClosed = this.#closure.promise;
   #validUntil = 0;
   #error: Error | undefined;
 
@@ -95,7 +93,7 @@ export class Inbox {
   close(error?: Error): void {
     this.closed = true;
     this.#error ??= error;
-    this.#onClosed(error);
+    this.#closure.resolve(error);
     for (const waiter of this.#waiters.splice(0)) {
       if (error) waiter.reject(error);
       else waiter.resolve(undefined);

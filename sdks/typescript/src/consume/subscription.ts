@@ -57,7 +57,7 @@ export class Subscription {
   /** The stream, while it is attached and accepts requests. */
   #stream: Stream | undefined;
   #interrupt: (() => void) | undefined;
-  #onAttached = () => {};
+  readonly #firstAttach = Promise.withResolvers<void>();
   #attaches = 0;
   /** The number of attach requests sent. The server uses it to refuse a request that arrives after its retry. */
   #epoch = 0n;
@@ -74,9 +74,7 @@ export class Subscription {
     private readonly options: SubscriptionOptions,
   ) {
     this.flow = new Flow(options.prefetch);
-    this.attached = new Promise((resolve) => {
-      this.#onAttached = resolve;
-    });
+    this.attached = this.#firstAttach.promise;
     this.ended = this.#stayAttached().then(
       () => this.#finish(undefined),
       (error: Error) => this.#finish(error),
@@ -214,7 +212,7 @@ export class Subscription {
       this.#attaches++;
       this.#lose(attached.lost, "ended while the consumer was disconnected");
       this.#setMode(attached.onDemand);
-      this.#onAttached();
+      this.#firstAttach.resolve();
     } else if (ended) {
       // The stream's status follows, and shows whether the failure is transient.
       this.#suspend();

@@ -205,10 +205,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
  * unless the application has its own listener. If one worker stops, the others are shut down and its error is thrown.
  */
 export async function runUntilSignal(...workers: Pick<Worker, "done" | "close">[]): Promise<void> {
-  let stop = () => {};
-  const signalled = new Promise<void>((resolve) => {
-    stop = resolve;
-  });
+  const { promise: signalled, resolve: stop } = Promise.withResolvers<unknown>();
   process.on("SIGINT", stop).on("SIGTERM", stop);
   await Promise.allSettled([Promise.race([signalled, ...workers.map((worker) => worker.done)])]);
   process.off("SIGINT", stop).off("SIGTERM", stop);

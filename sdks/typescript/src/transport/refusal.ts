@@ -38,7 +38,7 @@ export function fromStatus({ code, details, metadata }: StatusObject): Refusal {
 /** Returns the values of a length-delimited protobuf field. */
 function fields(message: Uint8Array, number: number): Uint8Array[] {
   const values = [];
-  for (const reader = new BinaryReader(message); reader.pos < reader.len; ) {
+  for (const reader = new BinaryReader(message); reader.pos < reader.len;) {
     const [found, type] = reader.tag();
     if (found === number) values.push(reader.bytes());
     else reader.skip(type);
