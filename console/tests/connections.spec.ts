@@ -22,7 +22,7 @@ test("connections are listed across nodes and pages, and a missing node is named
     try {
       await Promise.all(sockets.map((socket) => once(socket, "connect")));
       const addresses = [];
-      for (let token: string | null | undefined = ""; token != null; ) {
+      for (let token: string | null | undefined = ""; token != null;) {
         const found: ConnectionPage = await broker.call("GET", `/connections?page_size=2&page_token=${token}`);
         addresses.push(...found.connections.filter((it) => it.protocol === "amqp").map((it) => it.address));
         token = found.next_page_token;

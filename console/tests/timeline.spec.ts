@@ -24,6 +24,8 @@ test("a click lists a bar's messages, and a drag zooms", async ({ page, ui }) =>
   const plot = page.locator(".u-over");
   const box = await plot.boundingBox();
   assert(box);
+  const overlay = await page.locator(".histogram-overlay").boundingBox();
+  for (const key of ["x", "y", "width", "height"] as const) expect(overlay?.[key]).toBeCloseTo(box[key], 0);
   const at = (bars: number) => ({ x: (box.width * bars) / 100, y: box.height / 2 });
   const listed = ui.card("Messages in the selected bar").getByRole("link");
 

@@ -72,7 +72,7 @@ export type IdempotencyHeader = { "Idempotency-Key": string };
 
 /** Runs a write and refreshes the page. Retries keep the idempotency key while an attempt may have taken effect. */
 export function useAction<Input = void>(run: (input: Input, header: IdempotencyHeader) => Promise<unknown>) {
-  const key = useRef<string>();
+  const key = useRef<string | undefined>(undefined);
   const [isInDoubt, setInDoubt] = useState(false);
   const mutation = useMutation({
     mutationFn(input: Input) {

@@ -9,6 +9,8 @@ import { barLabel } from "./labels";
 import { createPlot, DRAG_MIN, drawTimeline, INSET } from "./plot";
 import { barRange, clamp, midpoint, type Range, type TimelineView } from "./range";
 
+const OVERLAY_STYLE = { inset: `${INSET.top}px ${INSET.right}px ${INSET.bottom}px ${INSET.left}px` };
+
 /** The interactive chart. Assistive technology sees a slider whose positions are the bars. */
 export function Histogram({ timeline, view, helpId }: { timeline: Timeline; view: TimelineView; helpId: string }) {
   const canvas = usePlot(timeline, view.show);
@@ -80,7 +82,7 @@ export function Histogram({ timeline, view, helpId }: { timeline: Timeline; view
       }}
     >
       <div class="histogram-canvas" ref={canvas} />
-      <div class="histogram-overlay" style={INSET}>
+      <div class="histogram-overlay" style={OVERLAY_STYLE}>
         {!buckets.some((bucket) => bucket.messages || bucket.firings) && (
           <Empty title="Nothing is due in this range">Choose a longer range, or publish a message with a delay.</Empty>
         )}
