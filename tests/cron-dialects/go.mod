@@ -1,5 +1,5 @@
 module firings
 
-go 1.19
+go 1.27.0
 
 require github.com/robfig/cron/v3 v3.0.1
