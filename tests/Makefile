@@ -23,7 +23,7 @@ fuzz: setup-build ## fuzz the parsers of untrusted input: SECONDS (60) for each 
 
 packages: setup-dist-test ## install the packages in a clean Debian system without a compiler, and follow the tutorial there
 	$(MAKE) -C $(ROOT)/deploy packages
-	$(SUDO) packages/run $(TARGET)/packages
+	$(SUDO) env TOOLS_DIR=$(TOOLS_DIR) packages/run $(TARGET)/packages
 
 cron-vectors: setup-cron-vectors ## record when robfig/cron, Spring and Quartz fire, for the tests of cron dialects
 	cron-dialects/record

@@ -4,8 +4,8 @@ ROOT := $(abspath $(dir $(lastword $(MAKEFILE_LIST)))/..)
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),$(ROOT)/target))
 export CARGO_TARGET_DIR := $(TARGET)
 export TOOLS_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/dwell
-# tools/setup installs Go and Node.js only if the system's are missing or too old, so its copies take precedence.
-export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(PATH):$(TOOLS_DIR)/bin
+# tools/setup installs Go, Node.js and Python only if the system's are missing or too old, so its copies take precedence.
+export PATH := $(TOOLS_DIR)/go/bin:$(TOOLS_DIR)/node/bin:$(TOOLS_DIR)/python/bin:$(PATH):$(TOOLS_DIR)/bin
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
 # MAKEFLAGS would limit cargo to make's number of jobs.
