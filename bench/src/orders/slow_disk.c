@@ -8,7 +8,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static const struct timespec LATENCY = {.tv_nsec = 500 * 1000};
+static constexpr struct timespec LATENCY = {.tv_nsec = 500 * 1000};
 
 ssize_t pread64(int file, void *buffer, size_t length, off64_t offset) {
     struct iovec target = {.iov_base = buffer, .iov_len = length};
@@ -18,7 +18,7 @@ ssize_t pread64(int file, void *buffer, size_t length, off64_t offset) {
     }
 
     if (cached > 0 || errno == EAGAIN) {
-        nanosleep(&LATENCY, NULL);
+        nanosleep(&LATENCY, nullptr);
     }
     return preadv64(file, &target, 1, offset);
 }

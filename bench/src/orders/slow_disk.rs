@@ -26,7 +26,7 @@ impl SlowDisk {
         fs::write(&source, SOURCE)?;
 
         let mut command = Command::new("cc");
-        command.args(["-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(&source);
+        command.args(["-std=c23", "-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(&source);
         let output = command.output().context("cannot run `cc`; the slow disk needs a C compiler")?;
         ensure!(output.status.success(), "cannot compile the slow disk: {}", String::from_utf8_lossy(&output.stderr));
 
