@@ -3,12 +3,15 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
   <groupId>example</groupId>
   <artifactId>shop</artifactId>
   <version>1</version>
+  <properties>
+    <java.version>25</java.version>
+  </properties>
 
   <dependencies>
     <!-- The starters with "amqp" in their names use AMQP 1.0, which Dwell does not support. -->

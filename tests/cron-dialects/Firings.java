@@ -18,7 +18,7 @@ public class Firings {
             var text = lines.nextLine();
             try {
                 System.out.println(sample(arguments[0].equals("Spring") ? spring(text) : quartz(text)));
-            } catch (IllegalArgumentException | ParseException error) {
+            } catch (IllegalArgumentException | ParseException _) {
                 System.out.println("rejected");
             }
         }

@@ -52,7 +52,7 @@ fn translations_fire_when_the_libraries_do() {
             }
         }
     }
-    // Spring 7.1.0 departs from its documented rule for `W` at the end of a month.
+    // Spring 7.1.1 departs from its documented rule for `W` at the end of a month.
     assert_eq!(differences, [(Spring, "0 0 9 28W * ?"), (Spring, "0 0 9 31W * ?")]);
 }
 

@@ -36,7 +36,7 @@ class OrderController {
 
   @PutMapping
   void place(@PathVariable String id, @RequestParam long seconds) {
-    if (orders.computeIfAbsent(id, key -> Status.UNPAID) == Status.UNPAID) {
+    if (orders.computeIfAbsent(id, _ -> Status.UNPAID) == Status.UNPAID) {
       timeouts.schedule(id, Instant.now().plusSeconds(seconds));
     }
   }

@@ -41,7 +41,7 @@ final class DevCluster implements AutoCloseable {
 
   /** Kills the node that was elected at startup. */
   void killLeader() {
-    ProcessHandle.of(nodes.get(0).pid()).orElseThrow().destroyForcibly();
+    ProcessHandle.of(nodes.getFirst().pid()).orElseThrow().destroyForcibly();
   }
 
   @Override

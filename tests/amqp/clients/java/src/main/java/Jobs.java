@@ -43,14 +43,14 @@ public class Jobs {
             "x-message-ttl", waitMs, "x-dead-letter-exchange", "", "x-dead-letter-routing-key", "jobs"));
         channel.basicQos(100);
         Set<String> seen = ConcurrentHashMap.newKeySet();
-        channel.basicConsume("jobs", false, (tag, delivery) -> {
+        channel.basicConsume("jobs", false, (_, delivery) -> {
             String body = new String(delivery.getBody(), StandardCharsets.UTF_8);
             System.out.println("received " + body);
             channel.basicAck(delivery.getEnvelope().getDeliveryTag(), false);
             if (seen.add(body.split(" ")[0])) {
                 done.countDown();
             }
-        }, tag -> { });
+        }, _ -> { });
     }
 
     private static void publish(Channel channel, int first, int end) throws Exception {
@@ -61,7 +61,7 @@ public class Jobs {
                 }
                 channel.waitForConfirmsOrDie();
                 break;
-            } catch (ShutdownSignalException | IOException lost) {
+            } catch (ShutdownSignalException | IOException _) {
                 Thread.sleep(1000);
             }
         }

@@ -28,7 +28,7 @@ public class Jobs {
         return message -> {
             delayedAttempts.incrementAndGet();
             if (message.getHeaders().get("x-death") instanceof List<?> deaths
-                    && ((Map<?, ?>) deaths.get(0)).get("count").equals(3L)) {
+                    && ((Map<?, ?>) deaths.getFirst()).get("count").equals(3L)) {
                 delayedOutcome.complete("gave up");
                 throw new ImmediateAcknowledgeAmqpException("giving up");
             }
@@ -39,7 +39,7 @@ public class Jobs {
     /** Requeues until the queue's delivery limit dead-letters the job. */
     @Bean
     Consumer<String> requeued() {
-        return body -> {
+        return _ -> {
             requeuedAttempts.incrementAndGet();
             throw new IllegalStateException("simulated failure");
         };
