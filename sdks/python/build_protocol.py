@@ -1,7 +1,5 @@
 """Generates the `dwell.v1` modules at build time: the messages, the methods and the type of the queue settings."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Celery tasks for the test workers. Tasks report their progress by publishing to the queue named `noted`."""
 
-from __future__ import annotations
-
 import functools
 import os
 import time

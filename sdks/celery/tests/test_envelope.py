@@ -1,14 +1,12 @@
-from __future__ import annotations
-
 import json
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from typing import Any
 
 import pytest
 
 from dwell_celery.envelope import OutgoingMessage, options
 
-NOW = datetime.now(timezone.utc)
+NOW = datetime.now(UTC)
 HOUR = timedelta(hours=1)
 
 

@@ -1,7 +1,5 @@
-from __future__ import annotations
-
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from celery import chain, chord, group
@@ -26,7 +24,7 @@ def test_task_runs_and_returns_result() -> None:
 
 
 def test_tasks_are_ordered_by_eta_to_the_millisecond(client: dwell.Client) -> None:
-    tomorrow = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
+    tomorrow = datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
     times = [tomorrow + timedelta(milliseconds=later) for later in (1200, 701, 700)]
     sent = [(now.apply_async(eta=eta, queue="tomorrow").id, eta) for eta in times]
     assert [(message.id, message.due_at) for message in client.queue("tomorrow").browse()] == sent[::-1]

@@ -1,7 +1,5 @@
 """Runs a worker in the background, with handlers that the test finishes one at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -3,8 +3,6 @@
 See `sdks/conformance/README.md` for the protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -13,7 +11,7 @@ import sys
 import threading
 from collections.abc import Generator
 from dataclasses import asdict
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import dwell
@@ -108,7 +106,7 @@ class Runner:
         """Converts JSON arguments to the client's types."""
         for name, value in operation.items():
             if name == "due_at":
-                operation[name] = datetime.fromtimestamp(value / 1000, timezone.utc)
+                operation[name] = datetime.fromtimestamp(value / 1000, UTC)
             elif name == "body" and value.startswith(_HEX):
                 operation[name] = bytes.fromhex(value.removeprefix(_HEX))
             elif name == "message":

@@ -1,13 +1,13 @@
 """Checks that errors name the caller's parameter rather than a protobuf field."""
 
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import grpc
 import pytest
+from dwell.v1 import errors_pb2
 
 import dwell
-from dwell.v1 import errors_pb2
 from dwell.wire.status import from_failure, from_status
 
 _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
@@ -70,7 +70,7 @@ def test_oversized_request_is_not_retried(queue: dwell.Queue) -> None:
 
 def test_server_error_names_parameter(queue: dwell.Queue) -> None:
     with pytest.raises(dwell.InvalidArgument, match=r"^`due_at` "):
-        queue.publish(b"", due_at=datetime(2999, 1, 1, tzinfo=timezone.utc))
+        queue.publish(b"", due_at=datetime(2999, 1, 1, tzinfo=UTC))
     with pytest.raises(dwell.InvalidArgument, match=r"^`priority` "):
         queue.publish(b"", priority=256)
     with pytest.raises(dwell.InvalidArgument, match=r"^`delay` "):

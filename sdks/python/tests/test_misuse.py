@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 from collections.abc import AsyncIterator, Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -76,7 +76,7 @@ def test_body_that_was_not_fetched_raises(queue: dwell.Queue) -> None:
 
 def test_datetime_as_delay_suggests_at(queue: dwell.Queue) -> None:
     with pytest.raises(dwell.InvalidArgument, match="use `due_at`"):
-        queue.publish(b"", delay=datetime.now(timezone.utc))  # type: ignore[arg-type]
+        queue.publish(b"", delay=datetime.now(UTC))  # type: ignore[arg-type]
 
 
 def test_none_resets_a_setting(queue: dwell.Queue) -> None:

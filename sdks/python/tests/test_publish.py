@@ -2,12 +2,12 @@ import asyncio
 import gc
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
+from dwell.v1 import messages_pb2
 
 import dwell
-from dwell.v1 import messages_pb2
 
 
 def received(queue: dwell.Queue) -> dwell.Message:
@@ -26,7 +26,7 @@ def test_a_body_is_bytes_text_or_json(queue: dwell.Queue) -> None:
 
 
 def test_message_options_round_trip(queue: dwell.Queue) -> None:
-    at = datetime.now(timezone.utc) - timedelta(seconds=1)
+    at = datetime.now(UTC) - timedelta(seconds=1)
     queue.publish(
         b"", id="a", due_at=at, priority=9, group="g", headers={"customer": "42"}, content_type="x/y", ttl="1h"
     )

@@ -1,7 +1,5 @@
 """Verifies pushed requests with the Standard Webhooks library."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from http.server import BaseHTTPRequestHandler, HTTPServer
 

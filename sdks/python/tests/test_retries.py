@@ -1,5 +1,6 @@
 import os
 import signal
+from concurrent.futures import CancelledError
 from datetime import timedelta
 
 import pytest
@@ -46,11 +47,12 @@ def test_snooze_uses_no_attempt(dwell_test_server: TestServer, queue: dwell.Queu
     [
         (KeyError("to"), "KeyError: 'to'"),
         (TimeoutError(), "TimeoutError"),
+        (CancelledError("job"), "CancelledError: job"),
         (OSError("a\nb"), "OSError: a\nb"),
         (ValueError("€" * 5000), "ValueError: " + "€" * 337),
         (dwell.Retry(error="busy"), "busy"),
     ],
-    ids=["text", "empty", "multiline", "long", "retry"],
+    ids=["text", "empty", "cancelled", "multiline", "long", "retry"],
 )
 def test_dead_letter_names_the_exception(
     client: dwell.Client, queue: dwell.Queue, error: Exception, expected: str, caplog: pytest.LogCaptureFixture

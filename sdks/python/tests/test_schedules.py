@@ -1,4 +1,4 @@
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -50,7 +50,7 @@ def test_calendar_units_are_distinguished_from_fixed_durations() -> None:
 
 
 def test_monthly_schedule_keeps_its_day_and_local_time(client: dwell.Client, queue: dwell.Queue) -> None:
-    anchor = datetime(datetime.now(timezone.utc).year + 2, 3, 31, 7, tzinfo=timezone.utc)
+    anchor = datetime(datetime.now(UTC).year + 2, 3, 31, 7, tzinfo=UTC)
     monthly = dwell.every("1month", "Europe/Berlin", anchor=anchor)
     schedule = client.schedule("invoice").declare(monthly, queue, b"run", firings_max=10, overlap="skip")
     assert schedule.declared

@@ -1,7 +1,5 @@
 """Checks the test servers and the manual clock."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

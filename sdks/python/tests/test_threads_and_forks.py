@@ -13,7 +13,7 @@ def run(program: str) -> str:
     """Runs a program and returns its combined stdout and stderr, including interpreter warnings."""
     # A slow host can trigger log warnings, which would change the output.
     program = f"import logging; logging.disable(logging.WARNING)\n{program}"
-    # Newer Python versions emit a `DeprecationWarning` on each fork.
+    # Python emits a `DeprecationWarning` when a process that has threads forks.
     command = [sys.executable, "-X", "dev", "-W", "ignore::DeprecationWarning", "-c", program]
     return subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=120).stdout
 

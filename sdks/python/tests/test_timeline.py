@@ -1,6 +1,6 @@
 """Checks the timeline of due messages and schedule firings."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -8,7 +8,7 @@ import dwell
 
 
 def test_messages_and_firings_fall_into_their_buckets(client: dwell.Client, queue: dwell.Queue) -> None:
-    start = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=10)
+    start = datetime.now(UTC).replace(microsecond=0) + timedelta(days=10)
     due = start + timedelta(hours=5)
     for at in (start - timedelta(days=1), due, due, start + timedelta(days=2)):
         queue.publish(b"", due_at=at)

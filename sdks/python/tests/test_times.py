@@ -1,5 +1,5 @@
 import re
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -43,6 +43,6 @@ def test_naive_datetime_is_rejected_and_aware_one_round_trips() -> None:
         epoch_milliseconds(datetime(2030, 1, 1), "due_at")
     with pytest.raises(dwell.InvalidArgument, match="`due_at` must be a datetime"):
         epoch_milliseconds("2030-01-01T12:00:00Z", "due_at")  # type: ignore[arg-type]
-    time = datetime(2030, 1, 1, 12, 0, 0, 7000, tzinfo=timezone.utc)
+    time = datetime(2030, 1, 1, 12, 0, 0, 7000, tzinfo=UTC)
     assert from_epoch_milliseconds(epoch_milliseconds(time, "due_at")) == time
     assert from_epoch_milliseconds(epoch_milliseconds(time, "due_at"), 3600).hour == 13

@@ -4,8 +4,6 @@ Once installed, this package is loaded automatically by Celery. Programs that us
 the package explicitly.
 """
 
-from __future__ import annotations
-
 from kombu.transport import TRANSPORT_ALIASES
 
 TRANSPORT_ALIASES["dwell"] = TRANSPORT_ALIASES["dwells"] = "dwell_celery.transport:Transport"

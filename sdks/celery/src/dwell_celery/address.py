@@ -1,7 +1,5 @@
 """Parsing of broker URLs and transport options."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """Conversion of RabbitMQ and `x-dwell-*` queue arguments to Dwell queue settings."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """A Celery beat scheduler that stores its entries as Dwell schedules, which fire even if beat is not running."""
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import unicodedata

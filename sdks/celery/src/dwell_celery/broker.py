@@ -1,13 +1,11 @@
 """The transport's interface to Dwell. Unless noted, it uses picklable values, so that other processes can call it."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import logging
 import time
 from collections.abc import Mapping
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import dwell
 from dwell import aio
@@ -18,7 +16,7 @@ from dwell_celery.arguments import Declaration
 from dwell_celery.envelope import Delivery, OutgoingMessage, ScheduleSpec, delivery, options
 from dwell_celery.recall import RecalledTask, Selection, recall_tasks
 
-Disposition: TypeAlias = Literal["ack", "nack", "reject", "requeue"]
+type Disposition = Literal["ack", "nack", "reject", "requeue"]
 """The action to take on a delivered message. Unlike "nack", "requeue" does not count as a delivery attempt."""
 
 

@@ -1,7 +1,5 @@
 """The kombu channel, which tracks consumers and their unsettled messages."""
 
-from __future__ import annotations
-
 import threading
 import uuid
 from collections.abc import Callable, Mapping

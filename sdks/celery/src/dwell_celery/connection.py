@@ -1,7 +1,5 @@
 """The kombu connection: a group of channels that share one queue of incoming messages."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dwell_celery.broker import Broker

@@ -5,8 +5,6 @@ the broker can revoke it. If the queue delivers on demand, the task stays in the
 apply to task starts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -4,10 +4,8 @@ String-valued headers become Dwell headers, so that tasks can be filtered by `ta
 Dwell equivalent is stored as JSON in one extra header.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import NAMESPACE_OID, uuid5
 
@@ -94,17 +92,17 @@ def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
     expires = _time(outgoing.headers.get("expires")) if outgoing.is_task else None
     if expires:
         # Omit an expiry time that is outside Dwell's range. The Celery worker still enforces it.
-        if abs(expires - datetime.now(timezone.utc)) < _EXPIRY_MAX:
+        if abs(expires - datetime.now(UTC)) < _EXPIRY_MAX:
             found["expires_at"] = expires
     elif expiration_ms is not None:
         found["ttl"] = max(int(expiration_ms), 1) / 1000
     eta = _time(outgoing.headers.get("eta")) if outgoing.is_task else None
     # Omit an ETA in the past. It would have no effect, and the server rejects times that are too far in the past.
-    if eta and eta > datetime.now(timezone.utc):
+    if eta and eta > datetime.now(UTC):
         if expires and expires - eta < timedelta(milliseconds=1):
             # Celery allows a task that expires before its ETA, such as a late retry, but the server would refuse it. It
             # can never run, so let it expire on arrival, even if the clocks differ.
-            found["expires_at"] = datetime.now(timezone.utc) - timedelta(days=1)
+            found["expires_at"] = datetime.now(UTC) - timedelta(days=1)
         else:
             found["due_at"] = eta
     if (group := outgoing.headers.get(_GROUP_HEADER)) is not None:
@@ -176,4 +174,4 @@ def _time(text: Any) -> datetime | None:
     if not text:
         return None
     time: datetime = maybe_iso8601(text)
-    return time if time.tzinfo else time.replace(tzinfo=timezone.utc)
+    return time if time.tzinfo else time.replace(tzinfo=UTC)

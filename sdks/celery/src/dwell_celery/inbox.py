@@ -1,19 +1,14 @@
 """Handoff of messages from consumer threads to the worker's main thread."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-Item = TypeVar("Item")
 
 
-class Inbox(Generic[Item]):
+class Inbox[Item]:
     """A queue that event loops can poll: its socket is readable while the queue has items."""
 
     def __init__(self) -> None:

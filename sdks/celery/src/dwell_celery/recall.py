@@ -1,7 +1,5 @@
 """Lookup and recall of the tasks in one queue."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A Celery worker forks new pool processes while it is connected, possibly after e
 through the parent, because each of them would otherwise have to start a helper process to open its own connection.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from multiprocessing.managers import BaseManager

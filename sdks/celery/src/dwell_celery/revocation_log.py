@@ -3,8 +3,6 @@
 A recall cannot reach a task that is published later, such as the next link of a chain, so workers must discard it.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

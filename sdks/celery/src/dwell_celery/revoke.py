@@ -4,8 +4,6 @@ Celery broadcasts a revocation, and workers remember it only until they exit. Th
 therefore also recalls the tasks. No worker will see them, so that process records their results too.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

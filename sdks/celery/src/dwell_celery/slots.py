@@ -3,8 +3,6 @@
 Celery has no signal for the end of a task in the worker's main process, so the methods of each request are wrapped.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A publish may have to connect and to declare queues first, but kombu passes `tim
 to none. The two entry points are therefore wrapped to record the limit. Other transports are unaffected.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

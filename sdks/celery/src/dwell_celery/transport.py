@@ -1,7 +1,5 @@
 """The kombu entry point."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kombu.transport import base

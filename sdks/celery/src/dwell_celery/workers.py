@@ -1,7 +1,5 @@
 """The registry of the Celery workers in this process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

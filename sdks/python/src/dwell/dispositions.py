@@ -1,7 +1,5 @@
 """Exceptions that a handler can raise to reject, retry or snooze the current message."""
 
-from __future__ import annotations
-
 from dwell.times import Duration, retry_delay
 
 

@@ -1,7 +1,5 @@
 """Parses the duration grammar that all Dwell programs share. See docs/concepts/time.md."""
 
-from __future__ import annotations
-
 import re
 import string
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Conversion between protobuf enum values and strings, such as `MESSAGE_STATE_READY` and "ready"."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dwell.errors import InvalidArgument

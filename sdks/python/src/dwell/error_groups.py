@@ -1,7 +1,5 @@
 """Groups of messages whose errors differ only in numbers or IDs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

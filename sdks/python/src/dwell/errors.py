@@ -1,7 +1,5 @@
 """Exception types."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 

@@ -1,19 +1,17 @@
 """Types that describe exchanges."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Literal, TypeAlias, cast
+from typing import Literal, cast
 
 from dwell.enums import word
 from dwell.times import from_epoch_milliseconds
 from dwell.v1 import exchanges_pb2
 
-ExchangeKind: TypeAlias = Literal["direct", "topic", "fanout", "headers", "consistent_hash"]
+type ExchangeKind = Literal["direct", "topic", "fanout", "headers", "consistent_hash"]
 """The exchange type. Exchanges route by exact key, key pattern, headers or hash, or broadcast to all bindings."""
 
-HashProperty: TypeAlias = Literal["message_id", "correlation_id", "timestamp"]
+type HashProperty = Literal["message_id", "correlation_id", "timestamp"]
 """A property that a consistent-hash exchange can hash. Only messages published over AMQP have a timestamp."""
 
 

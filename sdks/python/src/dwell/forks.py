@@ -1,7 +1,5 @@
 """Fork support. A child process inherits a client's state but not its threads."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 These libraries replace threads with greenlets, which makes the process hang on its first grpcio call.
 """
 
-from __future__ import annotations
-
 import sys
 
 _PATCHERS = {"gevent.monkey": ("is_module_patched", "threading"), "eventlet.patcher": ("is_monkey_patched", "thread")}

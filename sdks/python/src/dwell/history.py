@@ -1,7 +1,5 @@
 """The recorded events of a message, from publishing to removal."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 

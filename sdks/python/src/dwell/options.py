@@ -1,7 +1,5 @@
 """Connection options, taken from arguments or the `DWELL_*` environment variables."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

@@ -1,11 +1,9 @@
 """Results of publishing, recalling, rescheduling, expiring, retrying and moving messages."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from datetime import datetime
-from typing import Literal, TypeAlias, cast
+from typing import Literal, cast
 
 from dwell.enums import word
 from dwell.errors import QueueFull, Unroutable
@@ -13,7 +11,7 @@ from dwell.received import Handle, handle_from_proto
 from dwell.times import from_epoch_milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2
 
-Outcome: TypeAlias = Literal[
+type Outcome = Literal[
     "done",
     "leased",
     "revoked",

@@ -1,21 +1,19 @@
 """Options and encoding for outgoing messages."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
-from typing import Any, Literal, Protocol, TypeAlias, TypedDict
+from typing import Any, Literal, Protocol, TypedDict
 
 from dwell.enums import number
 from dwell.errors import InvalidArgument
 from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import messages_pb2
 
-Body: TypeAlias = Any
+type Body = Any
 """A message body. `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON."""
 
-ConflictAction: TypeAlias = Literal["keep", "replace", "replace_body", "replace_due_time"]
+type ConflictAction = Literal["keep", "replace", "replace_body", "replace_due_time"]
 """The values of `MessageOptions.on_conflict`."""
 
 _CHUNK_MESSAGES_MAX = 1000

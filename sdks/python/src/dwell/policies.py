@@ -1,7 +1,5 @@
 """The description of a policy."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dwell.enums import word

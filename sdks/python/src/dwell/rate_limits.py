@@ -1,7 +1,5 @@
 """Rate limits and their text form."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Read-only message types shared by the blocking and asyncio clients."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,12 +1,10 @@
 """Types that define and describe schedules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from dwell.enums import number, word
 from dwell.errors import InvalidArgument
@@ -20,13 +18,13 @@ from dwell.times import (
 )
 from dwell.v1 import schedules_pb2
 
-Misfire: TypeAlias = Literal["skip", "once", "all"]
+type Misfire = Literal["skip", "once", "all"]
 """How to handle runs missed during an outage: skip them all, run only the first, or run them all."""
 
-Overlap: TypeAlias = Literal["allow", "skip"]
+type Overlap = Literal["allow", "skip"]
 """The policy for a due time at which the previous run is unfinished."""
 
-Dialect: TypeAlias = Literal["dwell", "kubernetes", "spring", "quartz", "eventbridge"]
+type Dialect = Literal["dwell", "kubernetes", "spring", "quartz", "eventbridge"]
 """The system that a cron expression was written for."""
 
 _CALENDAR_INTERVAL = re.compile(r"(?i:P([0-9]+[YMWD])+)|([0-9]+ *(d|days?|w|wks?|weeks?|mo|months?|y|yrs?|years?) *)+")

@@ -1,7 +1,5 @@
 """The result of a search for messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import get_args
@@ -38,7 +36,7 @@ def search_result(step: inventory_pb2.SearchProgress, messages: Iterable[StoredM
     return SearchResult(
         messages=tuple(messages),
         matched=step.matched,
-        counts={state: getattr(step.counts, state) for state in get_args(State)},
+        counts={state: getattr(step.counts, state) for state in get_args(State.__value__)},
         examined=step.examined,
         total=step.total,
         queues_searched=step.queues_searched,

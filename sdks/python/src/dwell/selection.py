@@ -1,10 +1,8 @@
 """Selection of messages by handle, ID or filter."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Literal, TypeAlias, TypedDict
+from typing import Literal, TypedDict
 
 from dwell.enums import number
 from dwell.errors import InvalidArgument
@@ -14,10 +12,10 @@ from dwell.received import Handle, Received, StoredMessage
 from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, message_pb2
 
-State: TypeAlias = Literal["scheduled", "ready", "leased", "retained", "failed"]
+type State = Literal["scheduled", "ready", "leased", "retained", "failed"]
 """The state of a message: not yet due, waiting for a consumer, held by a consumer, unroutable, or failed for good."""
 
-MessageRef: TypeAlias = Handle | Published | StoredMessage | Received
+type MessageRef = Handle | Published | StoredMessage | Received
 """Any object that identifies a stored message."""
 
 

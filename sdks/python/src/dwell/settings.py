@@ -1,7 +1,5 @@
 """Queue settings and status."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,17 +1,15 @@
 """Histograms of the messages and schedules that become due."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
-from typing import Literal, TypeAlias, cast
+from typing import Literal, cast
 
 from dwell.enums import word
 from dwell.times import from_epoch_milliseconds
 from dwell.v1 import inventory_pb2
 
-CalendarUnit: TypeAlias = Literal["minute", "hour", "day", "month"]
+type CalendarUnit = Literal["minute", "hour", "day", "month"]
 
 
 @dataclass(frozen=True, slots=True)

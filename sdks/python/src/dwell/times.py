@@ -1,18 +1,16 @@
 """Validates durations and times, and converts them to and from the millisecond values that the API uses."""
 
-from __future__ import annotations
-
 import math
-from datetime import datetime, timedelta, timezone
-from typing import SupportsFloat, TypeAlias
+from datetime import UTC, datetime, timedelta, timezone
+from typing import SupportsFloat
 
 from dwell.duration_text import parse_nanoseconds
 from dwell.errors import InvalidArgument
 
-Duration: TypeAlias = timedelta | str | float
+type Duration = timedelta | str | float
 """A `timedelta`, a number of seconds, or a string such as "250ms", "1h 30m" or "PT15M" (units: ms, s, m, h, d, w)."""
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 _RETRY_DELAY_MAX_MS = 3650 * 86_400_000
 _ABSOLUTE_PARAMETERS = {"delay": "due_at", "ttl": "expires_at"}
@@ -86,7 +84,7 @@ def epoch_milliseconds(time: datetime, parameter: str) -> int:
     if not isinstance(time, datetime):
         raise InvalidArgument(f"`{parameter}` must be a datetime (got {time!r})")
     if time.utcoffset() is None:
-        raise InvalidArgument(f"`{parameter}` must have a time zone, such as tzinfo=timezone.utc (got {time})")
+        raise InvalidArgument(f"`{parameter}` must have a time zone, such as tzinfo=datetime.UTC (got {time})")
     return (time - _EPOCH) // _MILLISECOND
 
 

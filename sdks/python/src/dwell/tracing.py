@@ -1,7 +1,5 @@
 """Propagation of OpenTelemetry trace context from publisher to consumer in message headers."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator, Mapping, MutableMapping

@@ -1,7 +1,5 @@
 """Types that describe users and their permissions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from dwell.options import DEFAULT_NAMESPACE

@@ -1,14 +1,10 @@
 """The client, which provides access to queues, exchanges, schedules and users."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator
 from datetime import datetime
 from types import TracebackType
-from typing import Any, Literal
-
-from typing_extensions import Self
+from typing import Any, Literal, Self
 
 from dwell.aio.exchange import Exchange
 from dwell.aio.inventory import Inventory

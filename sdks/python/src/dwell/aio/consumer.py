@@ -1,14 +1,11 @@
 """Streaming consumers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys
 from collections.abc import Callable
 from types import TracebackType
-
-from typing_extensions import Self
+from typing import Self
 
 from dwell.aio.message import Message
 from dwell.times import Duration, seconds

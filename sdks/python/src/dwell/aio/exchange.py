@@ -1,11 +1,7 @@
 """Operations on exchanges, which route messages to queues."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import Any, ClassVar
-
-from typing_extensions import Self, Unpack
+from typing import Any, ClassVar, Self, Unpack
 
 from dwell.enums import number
 from dwell.exchanges import ExchangeKind, HashProperty

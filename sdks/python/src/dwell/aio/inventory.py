@@ -1,12 +1,8 @@
 """Searches and bulk operations, which cover one queue or all queues."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime
-from typing import Any
-
-from typing_extensions import Unpack
+from typing import Any, Unpack
 
 from dwell.error_groups import ErrorGroups, error_groups_from_proto
 from dwell.errors import InvalidArgument, Unavailable

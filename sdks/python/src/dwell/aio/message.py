@@ -1,13 +1,9 @@
 """Delivered messages and the methods that acknowledge, requeue or reject them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from types import TracebackType
-from typing import Protocol
-
-from typing_extensions import Self, Unpack
+from typing import Protocol, Self, Unpack
 
 from dwell.dispositions import Disposition, Reject, Retry, Snooze
 from dwell.errors import InvalidArgument, NotFound, OutcomeUnknown

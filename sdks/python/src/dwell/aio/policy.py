@@ -1,10 +1,6 @@
 """Policies, which apply settings to queues and exchanges by name. Administrators only."""
 
-from __future__ import annotations
-
-from typing import Any, Literal
-
-from typing_extensions import Self
+from typing import Any, Literal, Self
 
 from dwell.enums import number
 from dwell.times import Duration, milliseconds

@@ -1,14 +1,10 @@
 """Operations on queues: publishing, consuming, and managing stored messages."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
-
-from typing_extensions import Self, Unpack
+from typing import Any, Self, Unpack
 
 from dwell.aio.consumer import Consumer
 from dwell.aio.inventory import Inventory

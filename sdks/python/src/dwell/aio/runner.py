@@ -1,7 +1,5 @@
 """Runs the worker loop and handles graceful shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,10 +1,7 @@
 """Operations on schedules, which publish a message repeatedly."""
 
-from __future__ import annotations
-
 from datetime import datetime
-
-from typing_extensions import Self, Unpack
+from typing import Self, Unpack
 
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
 from dwell.schedules import (

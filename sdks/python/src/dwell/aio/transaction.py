@@ -1,13 +1,9 @@
 """Transactions, which acknowledge and publish messages atomically."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from types import TracebackType
-from typing import Literal
-
-from typing_extensions import Self, Unpack
+from typing import Literal, Self, Unpack
 
 from dwell.aio.message import Message
 from dwell.errors import FailedPrecondition

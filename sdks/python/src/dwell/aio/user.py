@@ -1,8 +1,6 @@
 """User and permission management. Requires administrator access."""
 
-from __future__ import annotations
-
-from typing_extensions import Self
+from typing import Self
 
 from dwell.v1 import methods, users_pb2
 from dwell.wire.cluster import Idempotency

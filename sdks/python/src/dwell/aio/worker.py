@@ -1,20 +1,16 @@
 """The `worker` decorator for asyncio message handlers."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 from dwell.aio.message import Message
 from dwell.errors import InvalidArgument
 from dwell.outgoing import Named, name_of, require_text
 
 Handler = Callable[[Message], Awaitable[object]]
-HandlerType = TypeVar("HandlerType", bound=Callable[..., object])
 
 
-class Worker(Generic[HandlerType]):
+class Worker[HandlerType: Callable[..., object]]:
     """A message handler bound to a queue. Created by the `worker` decorator."""
 
     def __init__(

@@ -1,16 +1,13 @@
 """The client, which provides access to queues, exchanges, schedules and users."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools
+import inspect
 import weakref
 from collections.abc import Callable
 from types import TracebackType
-from typing import ParamSpec
-
-from typing_extensions import Self
+from typing import Self
 
 from dwell import aio
 from dwell.blocking.exchange import Exchange
@@ -21,8 +18,6 @@ from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
 from dwell.wire.session import Session
-
-Parameters = ParamSpec("Parameters")
 
 _ASYNC_CLIENTS: weakref.WeakSet[Session] = weakref.WeakSet()
 """The sessions to close at exit.
@@ -98,13 +93,14 @@ class Client:
         self.close()
 
 
-def _with_signature_of(connect: Callable[Parameters, aio.Client]) -> Callable[Parameters, Client]:
+def _with_signature_of[**Parameters](connect: Callable[Parameters, aio.Client]) -> Callable[Parameters, Client]:
     @functools.wraps(connect)
     def connecting(*arguments: Parameters.args, **named: Parameters.kwargs) -> Client:
         inner = connect(*arguments, **named)
         _ASYNC_CLIENTS.add(inner.session)
         return Client(inner)
 
+    connecting.__signature__ = inspect.signature(connect).replace(return_annotation=Client)  # type: ignore[attr-defined]
     return connecting
 
 

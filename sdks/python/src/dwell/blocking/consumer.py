@@ -1,12 +1,9 @@
 """Streaming consumers."""
 
-from __future__ import annotations
-
 import math
 import time
 from types import TracebackType
-
-from typing_extensions import Self
+from typing import Self
 
 from dwell import aio
 from dwell.blocking.loop import LOOP, SIGNAL_POLL_INTERVAL_S, blocking, on_loop

@@ -3,8 +3,6 @@
 The request is sent from the calling thread, because going through the event loop thread would double the cost.
 """
 
-from __future__ import annotations
-
 import time
 
 import grpc

@@ -1,8 +1,6 @@
 """Operations on exchanges, which route messages to queues."""
 
-from __future__ import annotations
-
-from typing_extensions import Unpack
+from typing import Unpack
 
 from dwell import aio
 from dwell.blocking.direct_publish import publish

@@ -1,23 +1,16 @@
 """The background event loop thread shared by all blocking clients in a process."""
 
-from __future__ import annotations
-
 import asyncio
-import concurrent.futures
 import functools
 import inspect
 import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 from dwell.errors import DwellError
 from dwell.forks import after_fork, leak
 from dwell.greenlets import reject_greenlets
-
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
-SelfT = TypeVar("SelfT")
 
 SIGNAL_POLL_INTERVAL_S = 0.5
 """The interval at which a blocked thread wakes up to handle signals.
@@ -55,7 +48,7 @@ class _LoopThread:
         """True if the caller is on the event loop thread, where blocking is not allowed."""
         return threading.current_thread() is self._thread
 
-    def call_soon(self, call: Callable[[Result], None], argument: Result, within_s: float = 0) -> None:
+    def call_soon[Result](self, call: Callable[[Result], None], argument: Result, within_s: float = 0) -> None:
         """Schedules `call(argument)` on the loop, ahead of any work submitted later.
 
         All pending callbacks run in a single wakeup of the loop. The wakeup is delayed by `within_s` seconds so that
@@ -78,7 +71,7 @@ class _LoopThread:
             call, argument = self._callbacks.popleft()
             call(argument)
 
-    def run(self, work: Coroutine[Any, Any, Result]) -> Result:
+    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         """Runs a coroutine on the loop and waits for its result.
 
         Cancels the coroutine if the wait is interrupted, for example by Ctrl-C.
@@ -98,7 +91,7 @@ class _LoopThread:
             while True:
                 try:
                     return future.result(SIGNAL_POLL_INTERVAL_S)
-                except (TimeoutError, concurrent.futures.TimeoutError):
+                except TimeoutError:
                     if future.done():
                         return future.result()
         except BaseException:
@@ -123,7 +116,7 @@ LOOP = _LoopThread()
 after_fork(LOOP.reset_after_fork)
 
 
-def documented_as(
+def documented_as[**Parameters, Result](
     method: Callable[..., Any],
 ) -> Callable[[Callable[Parameters, Result]], Callable[Parameters, Result]]:
     """Returns a decorator that copies the docstring and signature of `method`."""
@@ -138,7 +131,7 @@ def documented_as(
     return document
 
 
-def blocking(
+def blocking[**Parameters, Result](
     method: Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]],
 ) -> Callable[Concatenate[Any, Parameters], Result]:
     """Wraps a coroutine method in a blocking method with the same signature and docstring."""
@@ -150,7 +143,7 @@ def blocking(
     return waiting
 
 
-def blocking_chain(
+def blocking_chain[SelfT, **Parameters](
     method: Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, object]],
 ) -> Callable[Concatenate[SelfT, Parameters], SelfT]:
     """Wraps a coroutine method that returns `self` in a blocking method that also returns `self`."""
@@ -163,7 +156,7 @@ def blocking_chain(
     return waiting
 
 
-def blocking_iterator(
+def blocking_iterator[**Parameters, Result](
     method: Callable[Concatenate[Any, Parameters], AsyncIterator[Result]],
 ) -> Callable[Concatenate[Any, Parameters], Iterator[Result]]:
     """Wraps an async generator method in a blocking generator."""
@@ -184,7 +177,7 @@ def blocking_iterator(
     return yielding
 
 
-def on_loop(
+def on_loop[**Parameters, Result](
     method: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Result]:
     """Wraps a synchronous method that must run on the event loop thread."""
@@ -199,7 +192,7 @@ def on_loop(
     return calling
 
 
-def thread_safe(
+def thread_safe[**Parameters, Result](
     method: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Result]:
     """Wraps a synchronous method that is safe to call from any thread."""

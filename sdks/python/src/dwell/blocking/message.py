@@ -1,10 +1,7 @@
 """Delivered messages and the methods that acknowledge, retry or reject them."""
 
-from __future__ import annotations
-
 from types import TracebackType
-
-from typing_extensions import Self
+from typing import Self
 
 from dwell import aio
 from dwell.blocking.loop import LOOP, blocking

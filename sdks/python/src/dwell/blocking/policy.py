@@ -1,7 +1,5 @@
 """Policies, which apply settings to queues and exchanges by name. Administrators only."""
 
-from __future__ import annotations
-
 from dwell import aio
 from dwell.blocking.loop import blocking, blocking_chain
 

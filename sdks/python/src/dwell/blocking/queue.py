@@ -1,11 +1,8 @@
 """Operations on queues: publishing, consuming, and managing stored messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
-
-from typing_extensions import Unpack
+from typing import Unpack
 
 from dwell import aio
 from dwell.blocking.consumer import Consumer

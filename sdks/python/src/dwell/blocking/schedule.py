@@ -1,7 +1,5 @@
 """Operations on schedules, which publish a message repeatedly."""
 
-from __future__ import annotations
-
 from dwell import aio
 from dwell.blocking.loop import blocking, blocking_chain
 from dwell.schedules import SchedulePreview

@@ -1,10 +1,7 @@
 """Transactions, which acknowledge and publish messages atomically."""
 
-from __future__ import annotations
-
 from types import TracebackType
-
-from typing_extensions import Self
+from typing import Self
 
 from dwell import aio
 from dwell.blocking.loop import LOOP, thread_safe

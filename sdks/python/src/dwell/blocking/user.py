@@ -1,7 +1,5 @@
 """Management of users and permissions. Administrators only."""
 
-from __future__ import annotations
-
 from dwell import aio
 from dwell.blocking.loop import blocking, blocking_chain
 

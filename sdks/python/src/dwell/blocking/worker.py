@@ -1,7 +1,5 @@
 """Workers that run message handlers in a thread pool."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect
@@ -82,7 +80,7 @@ def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[
             check_result(worker.handler(message))
         except BaseException as error:
             if isinstance(error, Exception) and not isinstance(error, StopIteration):
-                # If it were raised, asyncio before Python 3.13 would drop the traceback of a `TimeoutError`.
+                # If it were raised, asyncio would turn a `concurrent.futures.CancelledError` into a cancellation.
                 return error
             # Wrap the exception, because a coroutine cannot raise `StopIteration`, and `SystemExit` would terminate
             # only the event loop thread.

@@ -1,7 +1,5 @@
 """A replacement for the gRPC channel in forked processes."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import itertools
@@ -127,7 +125,7 @@ class _Call:
     async def _result(self) -> Any:
         try:
             response, self._metadata = await asyncio.wait_for(self._send_request("result"), self._timeout_s)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise _status(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded") from None
         finally:
             self.cancel()

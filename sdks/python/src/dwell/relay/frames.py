@@ -1,7 +1,5 @@
 """Length-prefixed pickle frames, exchanged with the helper process over a private socket pair."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import pickle

@@ -1,7 +1,5 @@
 """The helper process that relays gRPC calls. It receives one socket per channel over stdin and exits on EOF."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

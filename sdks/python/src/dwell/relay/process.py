@@ -1,7 +1,5 @@
 """Management of the helper process, which is started on first use and restarted if it dies."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import os

@@ -1,13 +1,10 @@
 """A local cluster that runs in real time."""
 
-from __future__ import annotations
-
 import random
 import socket
 import tempfile
 from contextlib import ExitStack, suppress
-
-from typing_extensions import Self
+from typing import Self
 
 from dwell.testing.process import environment, exported, run_server
 

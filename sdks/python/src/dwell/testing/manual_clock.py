@@ -1,13 +1,12 @@
 """A single node whose clock the test controls."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
+from typing import Self
 
-from typing_extensions import Self
+from google.protobuf.message import Message
 
 from dwell.blocking.client import Client, connect
 from dwell.blocking.loop import LOOP
@@ -19,7 +18,7 @@ from dwell.v1.methods import ADVANCE_CLOCK, CREATE_NAMESPACE, DELETE_NAMESPACE, 
 from dwell.v1.namespaces_pb2 import CreateNamespaceRequest, DeleteNamespaceRequest
 from dwell.v1.time_pb2 import AdvanceClockRequest
 from dwell.wire.cluster import Idempotency
-from dwell.wire.method import Method, Request, Response
+from dwell.wire.method import Method
 
 _ADVANCE_TIMEOUT_S = 600
 """The time allowed for an advance, which takes one log entry per due time."""
@@ -102,7 +101,7 @@ class TestServer:
             finally:
                 self._clients.pop()
 
-    def _call(
+    def _call[Request: Message, Response: Message](
         self, method: Method[Request, Response], request: Request, idempotency: Idempotency, extra_timeout_s: float = 0
     ) -> Response:
         if not self._clients:

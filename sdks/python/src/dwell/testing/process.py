@@ -1,7 +1,5 @@
 """Runs the `dwell` binary as a child process, and points the environment to it."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

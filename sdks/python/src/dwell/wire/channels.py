@@ -1,7 +1,5 @@
 """Creation and configuration of gRPC channels."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from typing import Any

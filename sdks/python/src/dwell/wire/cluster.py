@@ -1,7 +1,5 @@
 """RPC execution: node selection, retries and deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random
@@ -9,10 +7,10 @@ import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Generic
 
 import grpc
 import grpc.aio
+from google.protobuf.message import Message
 
 from dwell.errors import DwellError, NotFound, OutcomeUnknown, ResourceExhausted, Unavailable
 from dwell.options import Options
@@ -21,7 +19,7 @@ from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
 from dwell.wire.failures import Failure, deadline_error, describe, failed_retry
 from dwell.wire.fence import PublishFence
-from dwell.wire.method import Method, Request, Response
+from dwell.wire.method import Method
 from dwell.wire.pool import ConnectionPool
 from dwell.wire.status import from_status
 
@@ -67,7 +65,7 @@ class Idempotency(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class CallResult(Generic[Response]):
+class CallResult[Response: Message]:
     """The result of a successful call."""
 
     response: Response
@@ -92,7 +90,9 @@ class RetryBackoff:
         return max(chosen, min(hint_s, _RETRY_AFTER_MAX_S) * random.uniform(1.0, 1.25))
 
 
-def attempt_timeout_s(method: Method[Request, Response], request: Request, left_s: float) -> float:
+def attempt_timeout_s[Request: Message, Response: Message](
+    method: Method[Request, Response], request: Request, left_s: float
+) -> float:
     """Returns the timeout for one attempt.
 
     A call that may be large gets all the remaining time, because it ends early if its connection falls silent.
@@ -121,7 +121,7 @@ class Cluster:
         """Closes all connections and cancels in-flight calls."""
         await self.connections.close()
 
-    async def call(
+    async def call[Request: Message, Response: Message](
         self,
         method: Method[Request, Response],
         request: Request,
@@ -176,7 +176,7 @@ class Cluster:
                     _log.warning("no node is available; retrying for up to %.0f s: %s", deadline - started, failure)
             await asyncio.sleep(pause_s)
 
-    async def _attempt(
+    async def _attempt[Request: Message, Response: Message](
         self, method: Method[Request, Response], request: Request, idempotency: Idempotency, timeout_s: float
     ) -> Response:
         connection = await self.connections.get()
@@ -223,7 +223,7 @@ class Cluster:
         if leader := values.get("dwell-leader"):
             self.directory.update_leader(leader)
 
-    async def read(
+    async def read[Request: Message, Response: Message](
         self, method: Method[Request, Response], request: Request, *, on_restart: Callable[[], None] | None = None
     ) -> AsyncIterator[Response]:
         """Yields the responses of a server-streaming call, retrying only until the first response arrives.

@@ -1,13 +1,12 @@
 """A connection to one address, shared by all calls and streams."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from typing import Any
 
 import grpc
 import grpc.aio
+from google.protobuf.message import Message
 
 from dwell.errors import Unavailable
 from dwell.options import DEFAULT_NAMESPACE, Options
@@ -17,7 +16,7 @@ from dwell.v1.messages_pb2 import PublishRequest, PublishResponse
 from dwell.v1.methods import GET_CLUSTER_STATUS, PUBLISH
 from dwell.wire.channels import can_open, open_channel
 from dwell.wire.directory import NodeDirectory
-from dwell.wire.method import Method, Request, Response
+from dwell.wire.method import Method
 from dwell.wire.status import from_status
 
 _PROBE_TIMEOUT_S = 15.0
@@ -72,7 +71,9 @@ class Connection:
         """False once an established connection is closed, or its node has announced a shutdown. Thread-safe."""
         return not self._closed and self._channel.get_state() is grpc.ChannelConnectivity.READY
 
-    def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Any:
+    def call[Request: Message, Response: Message](
+        self, method: Method[Request, Response], request: Request, timeout_s: float
+    ) -> Any:
         """Starts a unary call."""
         return self._stub(self._channel.unary_unary, method)(request, timeout=timeout_s, metadata=self._metadata())
 
@@ -112,11 +113,11 @@ class Connection:
             raise
         return response, call.initial_metadata()
 
-    def read(self, method: Method[Request, Response], request: Request) -> Any:
+    def read[Request: Message, Response: Message](self, method: Method[Request, Response], request: Request) -> Any:
         """Starts a server-streaming call."""
         return self._stub(self._channel.unary_stream, method)(request, metadata=self._metadata())
 
-    def stream(self, method: Method[Request, Response]) -> Any:
+    def stream[Request: Message, Response: Message](self, method: Method[Request, Response]) -> Any:
         """Opens a bidirectional stream."""
         return self._stub(self._channel.stream_stream, method)(metadata=self._metadata())
 
@@ -127,7 +128,7 @@ class Connection:
             self._blocking.close()
         await self._channel.close()
 
-    def _stub(self, kind: Any, method: Method[Request, Response]) -> Any:
+    def _stub[Request: Message, Response: Message](self, kind: Any, method: Method[Request, Response]) -> Any:
         if (made := self._calls.get(method.path)) is None:
             made = self._calls[method.path] = _bound(kind, method)
         return made
@@ -143,7 +144,7 @@ def _is_unreachable(outcome: Any) -> bool:
     return isinstance(from_status(outcome), Unavailable)
 
 
-def _bound(kind: Any, method: Method[Request, Response]) -> Any:
+def _bound[Request: Message, Response: Message](kind: Any, method: Method[Request, Response]) -> Any:
     return kind(
         method.path,
         request_serializer=method.request.SerializeToString,

@@ -1,7 +1,5 @@
 """The handoff of deliveries from a consumer stream to waiting tasks and threads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
@@ -106,7 +104,7 @@ class DeliveryBuffer:
     async def wait(self, timeout_s: float | None) -> None:
         """Waits until a delivery may be available, the buffer is closed or the timeout expires."""
         woken = asyncio.Event()
-        with self._waiting(woken.set), contextlib.suppress(asyncio.TimeoutError):
+        with self._waiting(woken.set), contextlib.suppress(TimeoutError):
             await asyncio.wait_for(woken.wait(), timeout_s)
 
     def wait_blocking(self, timeout_s: float) -> None:

@@ -1,7 +1,5 @@
 """The limit on a consumer's outstanding demand."""
 
-from __future__ import annotations
-
 import math
 
 _MARGIN_S = 0.03

@@ -1,7 +1,5 @@
 """Node selection, based on the seed addresses, discovered members and the last known leader."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The error, stack trace and worker name that accompany a failed attempt."""
 
-from __future__ import annotations
-
 import os
 import socket
 import traceback

@@ -1,7 +1,5 @@
 """Retryable failures and the errors that they become at a call's deadline."""
 
-from __future__ import annotations
-
 import grpc.aio
 
 from dwell.errors import DwellError, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable

@@ -1,7 +1,5 @@
 """The ordering of publishes after cancelled mutations that may still take effect."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Flow control for a consumer stream: pausing and on-demand delivery."""
 
-from __future__ import annotations
-
 import time
 
 from dwell.v1.messages_pb2 import ConsumeRequest, Demand, SetCredit

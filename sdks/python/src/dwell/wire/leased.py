@@ -1,7 +1,5 @@
 """A delivery and its cancellation state, shared by a consumer stream and the application."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 
@@ -38,6 +36,6 @@ class LeasedDelivery:
         """Waits for `cancel`. Returns False on timeout."""
         if self.cancel_reason is None:
             self._cancelled = self._cancelled or asyncio.Event()
-            with contextlib.suppress(asyncio.TimeoutError):
+            with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._cancelled.wait(), timeout_s)
         return self.cancel_reason is not None

@@ -1,7 +1,5 @@
 """Batching of concurrent recalls and reschedules by message ID."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress

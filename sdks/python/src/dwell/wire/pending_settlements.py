@@ -1,7 +1,5 @@
 """Tracks and batches settlements (acks, nacks and rejects) until the server confirms them."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ An advertised address may not resolve, or may drop packets, as the address of a 
 calls to the leader, so a call uses any established connection instead of waiting for a particular one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,20 +1,15 @@
 """Producer IDs and sequence numbers, which make retries idempotent."""
 
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from dwell.v1 import messages_pb2
 
 _IDLE_MAX_S = 12 * 60 * 60
 """How long a producer ID may be idle before the client discards it. Servers expire producer IDs after 24 hours."""
 _POOL_SIZE_MAX = 64
-
-T = TypeVar("T")
 
 
 class ProducerPool:
@@ -23,7 +18,7 @@ class ProducerPool:
     def __init__(self) -> None:
         self._idle: list[tuple[messages_pb2.ProducerSequence, float]] = []
 
-    async def number(self, call: Callable[[messages_pb2.ProducerSequence], Awaitable[T]]) -> T:
+    async def number[T](self, call: Callable[[messages_pb2.ProducerSequence], Awaitable[T]]) -> T:
         """Reserves an idle producer and passes its next sequence number to `call`."""
         with self.next() as producer:
             return await call(producer)

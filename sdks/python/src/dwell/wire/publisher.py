@@ -1,7 +1,5 @@
 """Batching of concurrent publishes to the same queue or exchange."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """The client side of request/reply."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import uuid
@@ -41,7 +39,7 @@ class ReplyQueue:
             request.message.correlation_id = request_id
             published(await self._publisher.publish(request))
             return await asyncio.wait_for(reply, timeout_s)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise NoReply(f"no reply from queue {request.routing_key} within {timeout_s:g} s") from None
         finally:
             del self._waiting[request_id]

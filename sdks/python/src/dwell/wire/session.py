@@ -1,7 +1,5 @@
 """State shared by a client and the queue, exchange, schedule and user objects that it creates."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import weakref

@@ -1,17 +1,15 @@
 """Types for settling (acknowledging, returning or rejecting) deliveries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from dwell.errors import DwellError, LeaseLost, OutcomeUnknown
 from dwell.v1 import message_pb2
 
-Lease: TypeAlias = tuple[int, int]
+type Lease = tuple[int, int]
 """A message's sequence number and delivery token. A tuple is faster to create than the protobuf type."""
 
-Completion: TypeAlias = Callable[[Exception | None], None]
+type Completion = Callable[[Exception | None], None]
 """The completion callback for an ack, nack or reject.
 
 It receives None on success, or an error such as `LeaseLost` or `OutcomeUnknown`.

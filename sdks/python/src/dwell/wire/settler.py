@@ -1,7 +1,5 @@
 """Sends acks, nacks and rejects for messages obtained with `receive`, using one unary call per message."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The conversion of gRPC statuses and streamed failures to exceptions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import grpc

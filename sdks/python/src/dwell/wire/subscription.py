@@ -1,7 +1,5 @@
 """A consumer stream that reconnects automatically without losing its message leases."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

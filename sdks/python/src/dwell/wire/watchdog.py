@@ -1,7 +1,5 @@
 """Health checks for a consume stream. gRPC's keepalive detects a dead connection; see `channels`."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any
