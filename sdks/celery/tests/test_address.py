@@ -10,7 +10,8 @@ from dwell_celery.address import parse_address, redact_password
         ("dwell://", ()),
         ("dwell://host", ("host:7600",)),
         ("dwell://host:1/", ("host:1",)),
-        ("dwell://a,b:1,[::1],[::1]:2", ("a:7600", "b:1", "[::1]:7600", "[::1]:2")),
+        ("dwell://[::1]:2", ("[::1]:2",)),
+        ("dwell://a,b:1,%5B::1%5D,%5B::1%5D:2", ("a:7600", "b:1", "[::1]:7600", "[::1]:2")),
         ("dwells://host", ("https://host:7600",)),
     ],
 )

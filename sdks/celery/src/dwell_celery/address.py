@@ -52,7 +52,8 @@ def parse_address(connection: Any) -> Address:
     if user:
         options |= {"user": user, "password": password}
     prefix = "https://" if connection.ssl or scheme == "dwells" else ""
-    servers = tuple(prefix + _with_port(host) for host in hosts.split(",") if host)
+    # Kombu calls `urlparse`, which accepts brackets only around a single host. In a list, they are percent-encoded.
+    servers = tuple(prefix + _with_port(unquote(host)) for host in hosts.split(",") if host)
     return Address(servers, tuple(sorted(options.items())))
 
 
