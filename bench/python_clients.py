@@ -4,7 +4,7 @@
 The script starts one node of each broker.
 
     apt-get install rabbitmq-server          # the service need not run, but `epmd` must be on the PATH
-    pip install sdks/python sdks/celery pytest pika==1.5.2 aio-pika==10.2.1
+    pip install sdks/python sdks/celery pytest pika==1.5.2 aio-pika==10.2.11
     DWELL_BINARY=target/release/dwell bench/python_clients.py [--rabbitmq DIRECTORY] [--rounds 3] [ROW_FILTER ...]
 
 The producer and the consumer run in separate processes. Timing starts when both are connected, and ends when the
@@ -14,8 +14,6 @@ combined CPU time of both processes per message.
 The "import and connect" case starts five new processes per round. It measures the time to import the client and
 receive the first response, excluding interpreter startup.
 """
-
-from __future__ import annotations
 
 import argparse
 import os

@@ -1,7 +1,5 @@
 """The producers and consumers that `python_clients.py` measures. Each imports only the library that it uses."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os
@@ -9,7 +7,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import Any
 
@@ -211,18 +209,19 @@ def celery_send_for_soon() -> None:
     """Sends tasks that are due 10 to 15 seconds from now."""
     app = celery_app()
     ready()
-    first = datetime.now(timezone.utc) + timedelta(seconds=10)
+    first = datetime.now(UTC) + timedelta(seconds=10)
     times = [first + timedelta(seconds=5) * number / MESSAGES for number in range(MESSAGES)]
     with ThreadPoolExecutor(THREADS) as pool:
         list(pool.map(lambda eta: app.send_task("tell", [eta.timestamp()], eta=eta), times))
-    assert datetime.now(timezone.utc) < first, "tasks were due before all were sent; the machine is too busy"
+    assert datetime.now(UTC) < first, "tasks were due before all were sent; the machine is too busy"
 
 
 def celery_work(prefetch_each: int = 64) -> None:
     """Runs a worker until it is killed. The CPU time of its two pool processes is not counted."""
     from celery.signals import worker_ready
 
-    app, counted, enough = celery_app(), multiprocessing.Value("i"), multiprocessing.Semaphore(0)
+    forking = multiprocessing.get_context("fork")
+    app, counted, enough = celery_app(), forking.Value("i"), forking.Semaphore(0)
 
     @app.task(name="count")
     def count() -> None:

@@ -39,7 +39,9 @@ def test_a_default_install_passes_helm_test_and_survives_a_reinstall(namespace, 
 
 
 @pytest.mark.parametrize(
-    "arguments", ["namespace/{}", "statefulset/dwell --cascade=foreground", "all --all"], ids=["namespace", "owner", "all"]
+    "arguments",
+    ["namespace/{}", "statefulset/dwell --cascade=foreground", "all --all"],
+    ids=["namespace", "owner", "all"],
 )
 def test_pods_do_not_wait_for_replacements_that_cannot_be_created(namespace, release, arguments):
     release.install()
