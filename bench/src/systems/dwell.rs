@@ -50,11 +50,11 @@ impl Dwell {
         protocol: Protocol,
     ) -> anyhow::Result<Dwell> {
         let ports = network.ports(4 * nodes)?;
-        let node = |(node, ports): (usize, &[u16])| {
+        let node = |(node, ports): (usize, &[u16; 4])| {
             let at = |port: u16| format!("{}:{port}", network.address(node));
             Node { client: at(ports[0]), peer: at(ports[1]), http: at(ports[2]), amqp: at(ports[3]) }
         };
-        let nodes = ports.chunks_exact(4).enumerate().map(node).collect();
+        let nodes = ports.as_chunks::<4>().0.iter().enumerate().map(node).collect();
         Ok(Dwell { binary: binary.to_owned(), directory: directory.to_owned(), nodes, protocol })
     }
 

@@ -34,11 +34,11 @@ impl Nats {
     pub fn new(binary: &Path, directory: &Path, network: &Network) -> anyhow::Result<Nats> {
         let version = version(binary)?;
         let ports = network.ports(2 * NODES)?;
-        let node = |(node, ports): (usize, &[u16])| {
+        let node = |(node, ports): (usize, &[u16; 2])| {
             let at = |port: u16| format!("{}:{port}", network.address(node));
             Node { client: at(ports[0]), route: at(ports[1]) }
         };
-        let nodes = ports.chunks_exact(2).enumerate().map(node).collect();
+        let nodes = ports.as_chunks::<2>().0.iter().enumerate().map(node).collect();
         let nats = Nats { binary: binary.to_owned(), directory: directory.to_owned(), version, nodes };
         for node in 0..NODES {
             std::fs::write(nats.configuration_path(node), nats.configuration(node))?;

@@ -41,11 +41,11 @@ impl RabbitMq {
         let server = scripts.join("rabbitmq-server");
         anyhow::ensure!(server.is_file(), "cannot find {}; run `tools/setup bench-peers`", server.display());
         let ports = network.ports(2 * NODES + 1)?;
-        let node = |(node, ports): (usize, &[u16])| {
+        let node = |(node, ports): (usize, &[u16; 2])| {
             let host = network.address(node).to_string();
             Node { name: format!("rabbit{}@{host}", node + 1), host, port: ports[0], distribution_port: ports[1] }
         };
-        let nodes: Vec<Node> = ports[..2 * NODES].chunks_exact(2).enumerate().map(node).collect();
+        let nodes: Vec<Node> = ports[..2 * NODES].as_chunks::<2>().0.iter().enumerate().map(node).collect();
         let epmd_port = ports[2 * NODES];
         let shared = matches!(network, Network::Loopback);
         let mut epmds = Vec::new();

@@ -118,7 +118,7 @@ async fn a_restore_starts_from_the_newest_base_before_its_target() {
     add_base(&archive, 1, 4, false).await;
     assert_eq!(restore(&repository, Target::Latest).await.unwrap(), "4 5 6 7 at 75");
     assert_eq!(restore(&repository, Target::Time(39)).await.unwrap(), "1 2 3 4 at 39");
-    assert_eq!(repository.archive_ranges().await.unwrap()[0].ranges, [10..=75]);
+    assert_eq!(repository.archive_ranges().await.unwrap()[0].ranges, std::slice::from_ref(&(10..=75)));
     for time_ms in [9, 76] {
         assert!(matches!(repository.plan(&Target::Time(time_ms)).await, Err(Error::NotCovered { .. })));
     }

@@ -59,7 +59,7 @@ async fn show_progress(run: Arc<Run>) {
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     tick.tick().await;
     let mut before = run.progress();
-    for second in 1.. {
+    for second in 1..u64::MAX {
         tick.tick().await;
         let now = run.progress();
         output::error_line(format!(

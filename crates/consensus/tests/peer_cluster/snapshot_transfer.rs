@@ -106,7 +106,7 @@ async fn a_node_that_missed_1024_leader_changes_refuses_a_snapshot_until_the_los
         let entries = (1..=changes).map(|n| Entry { log_id: after(n), payload: EntryPayload::Blank }).collect();
         let request =
             AppendEntriesRequest { vote: vote(term, 1, true), prev_log_id: Some(shared), entries, leader_commit: last };
-        source.append_entries(request).await.unwrap();
+        source.append_entries(request).await.unwrap().unwrap();
         cluster.wait(2, "the terms are applied", |m| m.last_applied >= last).await;
         source.trigger().snapshot().await.unwrap();
         cluster.wait(2, "the snapshot is built", |m| m.snapshot >= last).await;

@@ -89,7 +89,7 @@ fn hash_publish(kind: u8, acks: &[Ack], messages: &[PublishMessage]) -> u64 {
         if !only_trace_headers || !before.is_some_and(|before| before.is_alike(message)) {
             write_part(&mut hasher, &without_body(message).encode_to_vec());
         }
-        before = Some(message).filter(|_| only_trace_headers);
+        before = only_trace_headers.then_some(message);
         let body = &message.content.body;
         let [length, checksum] = [body.len() as u64, crc32fast::hash(body).into()];
         hasher.write(&(length << 32 | checksum).to_be_bytes());

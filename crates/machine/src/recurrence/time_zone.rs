@@ -172,8 +172,7 @@ fn check_file(tzif: &[u8]) -> Result<(), String> {
         return Err("files with leap seconds are not supported; use the time zones outside `right/`".into());
     }
     let times = rest.get(..times.saturating_mul(8)).ok_or(short)?;
-    let times: Vec<i64> =
-        times.chunks_exact(8).filter_map(|time| time.try_into().ok().map(i64::from_be_bytes)).collect();
+    let times: Vec<i64> = times.as_chunks().0.iter().copied().map(i64::from_be_bytes).collect();
     if !times.is_sorted_by(|one, next| one < next) {
         return Err("the transitions are not in chronological order".into());
     }
@@ -184,7 +183,7 @@ fn check_file(tzif: &[u8]) -> Result<(), String> {
 /// types and abbreviation bytes.
 fn counts(header: &[u8]) -> [usize; 6] {
     let mut counts = [0; 6];
-    for (count, bytes) in counts.iter_mut().zip(header[COUNTS_AT..].chunks_exact(4)) {
+    for (count, bytes) in counts.iter_mut().zip(header[COUNTS_AT..].as_chunks::<4>().0) {
         *count = bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte));
     }
     counts

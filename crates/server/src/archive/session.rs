@@ -27,7 +27,7 @@ const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
     let Some(claim) = identify(cluster_view.system()).await else { return };
     let (mut written, mut archive_id) = (0, None);
-    for round in 0_u64.. {
+    for round in 0..u64::MAX {
         if round.is_multiple_of(ROUNDS_PER_IDLE_READ) {
             context.progress.request_read();
         }

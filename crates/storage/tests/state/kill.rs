@@ -44,7 +44,7 @@ fn keys(store: &StateStore, table: Table) -> Vec<u64> {
 fn writer() {
     let Some(directory) = std::env::var_os(WRITER_DIRECTORY) else { return };
     let mut store = open(Path::new(&directory));
-    for step in 1.. {
+    for step in 1..u64::MAX {
         commit_step(&mut store, step);
         println!("\nstep {step}");
     }

@@ -146,7 +146,7 @@ impl Writer {
         }
         let producer =
             ProducerSequence { producer_id: producer_id.to_owned(), sequence: *sequence, ..Default::default() };
-        Command::Publish(Publish { messages, producer: Some(producer).filter(|_| self.random.below(2) == 0) })
+        Command::Publish(Publish { messages, producer: (self.random.below(2) == 0).then_some(producer) })
     }
 
     fn message(&mut self) -> PublishMessage {
