@@ -36,7 +36,7 @@ PLAUSIBLE = {
     **dict.fromkeys(["due_at", "expires_at", "due_from", "due_before", "from", "anchor", "start_at", "end_at"], TIMES),
     **dict.fromkeys(["delay", "ttl", "max_wait", "span", "within", "every", "jitter", "misfire_after"], DURATIONS),
     **dict.fromkeys(["lease_timeout", "work_timeout", "default_delay", "message_ttl", "idle_ttl", "aging"], DURATIONS),
-    **dict.fromkeys(["dedupe_window", "base", "cap", "interval", "retention"], DURATIONS),
+    **dict.fromkeys(["dedupe_window", "stalled_after", "base", "cap", "interval", "retention"], DURATIONS),
     "time_zone": ["Europe/Vienna"],
 }
 SCHEDULE = {"cron": "0 9 * * *", "message": {"queue": NAME}}

@@ -14,6 +14,7 @@ MUTABLE = {
     "idle_ttl": "4d",
     "dedupe_window": "7m",
     "aging": "8s",
+    "stalled_after": "9h",
     "attempts_max": 3,
     "backoff": {"kind": "exponential", "base": "1s", "cap": "1m", "jitter_percent": 10},
     "dead_letter": {"exchange": "failures", "routing_key": "key"},

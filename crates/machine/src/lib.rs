@@ -72,7 +72,7 @@ pub use machine::search::{Search, SearchMatch, SearchPurpose, SearchStep};
 pub use machine::status::{TimeZonesView, Usage};
 pub use machine::timeline::{Timeline, TimelineBucket, TimelineScan};
 pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
-pub use machine::vitals::{GroupObstacle, LATE_AFTER_MS, Obstacle, Vitals, VitalsScan};
+pub use machine::vitals::{Abandonment, GroupObstacle, LATE_AFTER_MS, Obstacle, Vitals, VitalsScan};
 pub use machine::workload::Workload;
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{

@@ -38,6 +38,8 @@ pub const TIMEOUT_MS_MIN: u64 = 100;
 pub const TIMEOUT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// Default lease timeout for a queue.
 pub const LEASE_TIMEOUT_MS_DEFAULT: u64 = 30_000;
+/// Default time within which a due message must succeed, or its queue is stalled.
+pub const STALLED_AFTER_MS_DEFAULT: u64 = 15 * 60 * 1000;
 /// Default consumer session timeout.
 pub const SESSION_TIMEOUT_MS_DEFAULT: u64 = 30_000;
 /// Largest value allowed for a queue's limit on delivery attempts.

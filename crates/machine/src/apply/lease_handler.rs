@@ -28,7 +28,7 @@ pub(crate) struct LeaseHandler<'a> {
 
 impl LeaseHandler<'_> {
     /// Leases a message to a consumer. The caller must first remove the message from the ready or scheduled set.
-    pub fn grant(&mut self, terms: Terms, position: Position, ticket: Ticket) -> Delivery {
+    pub fn grant(&mut self, terms: Terms, position: Position, mut ticket: Ticket) -> Delivery {
         let Terms { consumer, timeout_ms, is_shared } = terms;
         let Position { due_at_ms, sequence } = position;
         debug_assert!(self.queue.leases.get(sequence).is_none(), "message {sequence} is already leased");
@@ -36,6 +36,11 @@ impl LeaseHandler<'_> {
         debug_assert!(!ticket.is_expired(self.clock.now_ms()), "message {sequence} has expired");
         debug_assert!(!self.queue.settings().paused && self.queue.free_slots() > 0, "the queue may not deliver");
         let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
+        let settings = self.queue.settings();
+        // Waiting for a rate limit is intended, so it must not make a running message look stalled.
+        if (settings.rate_limit.is_some() || settings.group_rate_limit.is_some()) && ticket.pending_since_ms == 0 {
+            ticket.pending_since_ms = self.clock.now_ms().max(1);
+        }
         let lease = LeaseRecord { ticket, due_at_ms, token, consumer, deadline_ms, successor: 0, is_shared, sequence };
         self.leases.insert(&mut self.queue.leases, lease);
         self.consumers.add_lease(self.queue, self.quotas, &lease);

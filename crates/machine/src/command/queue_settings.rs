@@ -5,7 +5,7 @@ use super::push::PushSettings;
 use super::setting_text::{choice, duration, limit, or_none, plain, size};
 use crate::limits::{
     DEDUPE_WINDOW_MS_DEFAULT, FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT,
-    HISTORY_RETENTION_MS_DEFAULT, HORIZON_MS,
+    HISTORY_RETENTION_MS_DEFAULT, HORIZON_MS, STALLED_AFTER_MS_DEFAULT,
 };
 
 /// A queue's settings, with defaults filled in by the server. A value of 0 or `None` disables a setting.
@@ -107,6 +107,9 @@ pub struct QueueSettings {
     /// The URL to which the leader posts ready messages, and the options of those requests.
     #[prost(message, optional, boxed, tag = "30")]
     pub push: Option<Box<PushSettings>>,
+    /// The time within which a due message must succeed, or 0 for the default. It affects only the queue's status.
+    #[prost(uint64, tag = "31")]
+    pub stalled_after_ms: u64,
 }
 
 impl QueueSettings {
@@ -175,6 +178,11 @@ impl QueueSettings {
             || self.concurrency_max > 0
             || self.group_rate_limit.is_some()
             || self.group_concurrency_max > 1
+    }
+
+    /// Returns the time within which a due message must succeed, with the default filled in.
+    pub(crate) fn effective_stalled_after_ms(&self) -> u64 {
+        if self.stalled_after_ms == 0 { STALLED_AFTER_MS_DEFAULT } else { self.stalled_after_ms }
     }
 
     /// Returns whether a message that is rejected or out of attempts stays in the queue as failed.
@@ -492,4 +500,5 @@ settings_by_name! {
     history: |history| history_text(history.unwrap_or_default()),
     failed: |failed| failed.map_or("default".to_owned(), failed_text),
     push: |push| or_none(push.as_deref().map(PushSettings::text)),
+    stalled_after_ms: |ms| duration(if ms == 0 { STALLED_AFTER_MS_DEFAULT } else { ms }),
 }

@@ -17,6 +17,10 @@ const PAGE_QUEUES_MAX: usize = 500;
 const PAGE_READS_MAX: u64 = 128;
 /// The message size that counts as one more read.
 const BYTES_PER_READ: u64 = 16 * 1024;
+/// The number of a queue's leases that are searched for the oldest one.
+const LEASES_EXAMINED_MAX: usize = 1000;
+/// The number of examined leases that counts as one read.
+const LEASES_PER_READ: u64 = 100;
 
 /// The values from which a queue's health is assessed.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -39,6 +43,29 @@ pub struct Vitals {
     pub waiting_since_ms: Option<u64>,
     /// The reason that this message waits. See [`VitalsScan::finds_obstacles`].
     pub obstacle: Option<Obstacle>,
+    /// The time within which a due message must succeed.
+    pub stalled_after_ms: u64,
+    /// The time since which the oldest leased message has been pending. See [`VitalsScan::finds_obstacles`].
+    pub running_since_ms: Option<u64>,
+    /// The number of messages that were requeued for an attempt later than `stalled_after_ms` allows.
+    pub stalled_retries: u64,
+    /// The time at which the queue's rate limit has regained all its tokens, or `None` if it has them.
+    pub throttled_until_ms: Option<u64>,
+    /// The last time that the queue gave up on a message.
+    pub abandonment: Option<Abandonment>,
+    /// Whether scheduled messages will need a worker, and the queue has neither a consumer nor a lease.
+    pub is_unattended: bool,
+    /// Whether a schedule that publishes directly to the queue is suspended.
+    pub has_suspended_schedule: bool,
+}
+
+/// The removal of a message that had not succeeded: it was dropped or dead-lettered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Abandonment {
+    /// The cluster time of the removal.
+    pub at_ms: u64,
+    /// Whether another message has succeeded since.
+    pub has_succeeded_since: bool,
 }
 
 /// The reason that a due message has not been delivered.
@@ -98,7 +125,7 @@ pub struct VitalsScan {
     pub after: Option<String>,
     /// The number of queues after which the scan ends.
     pub limit: usize,
-    /// Whether to set [`Vitals::obstacle`], which can require reading a message.
+    /// Whether to set [`Vitals::obstacle`] and [`Vitals::running_since_ms`], which cost more than the other values.
     pub finds_obstacles: bool,
 }
 
@@ -148,6 +175,17 @@ impl<S: StoreRead> Probe<'_, S> {
             }
             None => self.unrouted_since_ms(queue)?.map(|since_ms| (since_ms, Obstacle::LowDisk)).unzip(),
         };
+        let running_since_ms = if finds_obstacle { self.running_since_ms(queue) } else { None };
+
+        let state = &self.machine.state;
+        let clock = &state.clock;
+        let refill_ms = |limit| queue.throttle.bucket.wait_for_ms(u64::MAX, limit, clock.elapsed_ms());
+        let throttled_ms = queue.settings().rate_limit.map(refill_ms).filter(|wait_ms| *wait_ms > 0);
+        let abandonment = queue.abandonment().map(|last| Abandonment {
+            at_ms: clock.to_cluster_time(last.at_ms),
+            has_succeeded_since: queue.successes() != last.successes,
+        });
+
         Ok(Vitals {
             id: queue.id,
             name: queue.name.clone(),
@@ -158,7 +196,19 @@ impl<S: StoreRead> Probe<'_, S> {
             totals: queue.totals,
             waiting_since_ms,
             obstacle: self.machine.is_paused().then_some(Obstacle::NamespacePaused).or(obstacle),
+            stalled_after_ms: queue.settings().effective_stalled_after_ms(),
+            running_since_ms,
+            stalled_retries: queue.stalled_retries(),
+            throttled_until_ms: throttled_ms.map(|wait_ms| clock.now_ms().saturating_add(wait_ms)),
+            abandonment,
+            is_unattended: is_unattended(queue),
+            has_suspended_schedule: state.schedules.forbidden_targeting(Some(queue.name.as_str())).next().is_some(),
         })
+    }
+
+    fn running_since_ms(&mut self, queue: &Queue) -> Option<u64> {
+        self.reads += queue.leases.count().min(LEASES_EXAMINED_MAX as u64) / LEASES_PER_READ;
+        queue.leases.pending_since_ms(LEASES_EXAMINED_MAX)
     }
 
     fn obstacle(&mut self, queue: &Queue, oldest: Position, ticket: &Ticket) -> StoreResult<Obstacle> {
@@ -255,4 +305,10 @@ impl<S: StoreRead> Probe<'_, S> {
         self.reads += (usize::MAX - budget) as u64;
         value
     }
+}
+
+fn is_unattended(queue: &Queue) -> bool {
+    let counts = queue.counts();
+    let needs_workers = queue.kind() == QueueKind::Ordinary && queue.settings().push.is_none() && !queue.may_delay();
+    needs_workers && counts.scheduled > 0 && counts.leased == 0 && !queue.roster.has_consumers()
 }

@@ -45,6 +45,11 @@ impl LeaseRecord {
         LeaseRecord { token: LeaseRecord::INVALIDATED, consumer: 0, deadline_ms: 1, ..self }
     }
 
+    /// Returns the time since which the message has been expected to succeed.
+    pub fn pending_since_ms(&self) -> u64 {
+        if self.ticket.pending_since_ms == 0 { self.due_at_ms } else { self.ticket.pending_since_ms }
+    }
+
     /// Returns whether a client that sends `token` holds this lease. Nobody holds an invalidated lease.
     #[inline]
     pub fn has_token(&self, token: u64) -> bool {

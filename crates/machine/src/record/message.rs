@@ -249,6 +249,14 @@ pub(crate) struct Ticket {
     /// The due time in the key of the message's record, or 0 if the record is stored in publish order.
     #[prost(uint64, tag = "9")]
     pub key_due_ms: u64,
+    /// The time from which [`crate::QueueSettings::stalled_after_ms`] is measured, or 0 if that is the current due
+    /// time. A failed attempt keeps the first due time here. Under a rate limit, it is the time of the first delivery.
+    #[prost(uint64, tag = "41")]
+    pub pending_since_ms: u64,
+    /// Whether the message was requeued for an attempt that is too late. It then counts toward the queue's
+    /// `stalled_retries`.
+    #[prost(bool, tag = "42")]
+    pub is_stalled_retry: bool,
 }
 
 impl Ticket {

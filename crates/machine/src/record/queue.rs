@@ -298,6 +298,22 @@ pub(crate) struct QueueRecord {
     /// The number of messages, in any state, that are dead letters of other queues.
     #[prost(uint64, tag = "69")]
     pub dead_letters: u64,
+    /// The number of scheduled, ready and leased messages whose ticket has `is_stalled_retry` set.
+    #[prost(uint64, tag = "76")]
+    pub stalled_retries: u64,
+    #[prost(message, optional, tag = "77")]
+    pub abandonment: Option<AbandonmentRecord>,
+}
+
+/// The last time that a queue dropped or dead-lettered a message that had not succeeded.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct AbandonmentRecord {
+    /// The time on the monotonic clock.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The number of messages that had succeeded until then.
+    #[prost(uint64, tag = "2")]
+    pub successes: u64,
 }
 
 /// The purpose of a queue, which never changes.

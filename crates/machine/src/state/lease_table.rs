@@ -67,6 +67,17 @@ impl LeaseTable {
         self.by_sequence.from(&first).map(|(sequence, _)| *sequence)
     }
 
+    /// Returns the earliest time since which a leased message has been pending.
+    ///
+    /// To bound the cost, this examines the first `limit` messages, and the run that has been unchanged the longest.
+    /// The former finds a lease that is extended, and the latter one that is simply held.
+    pub fn pending_since_ms(&self, limit: usize) -> Option<u64> {
+        let first = self.sequences_from(0).take(limit).filter_map(|sequence| self.get(sequence));
+        let oldest_run = self.runs.first().filter(|_| self.by_sequence.len() > limit);
+        let unchanged = oldest_run.map(|(_, run)| run.record().leases).unwrap_or_default();
+        first.chain(&unchanged).map(LeaseRecord::pending_since_ms).min()
+    }
+
     /// Loads a stored run, or replaces the copy in memory.
     pub(super) fn restore(&mut self, run: u64, record: LeaseRunRecord) -> StoreResult<()> {
         record.leases.iter().enumerate().for_each(|(index, lease)| self.index(lease, RunSlot { run, index }));
@@ -149,6 +160,18 @@ impl LeaseTable {
 mod tests {
     use super::*;
     use crate::MemoryStore;
+
+    #[test]
+    fn a_lease_that_is_held_is_found_behind_those_of_earlier_messages() {
+        let mut table = LeaseTable::new(1);
+        table.insert(LeaseRecord { sequence: 9, due_at_ms: 100, ..LeaseRecord::default() });
+        table.flush(&mut MemoryStore::default()).unwrap();
+        for sequence in 0..5 {
+            table.insert(LeaseRecord { sequence, due_at_ms: 200, ..LeaseRecord::default() });
+        }
+
+        assert_eq!(table.pending_since_ms(2), Some(100));
+    }
 
     #[test]
     fn a_long_lease_does_not_keep_its_whole_run_in_memory() {

@@ -19,7 +19,7 @@ use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, PUSH_QUEUE_HEADER, QueueSettings, has_push_headers};
 use crate::record::{
-    AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueKind, QueueRecord,
+    AbandonmentRecord, AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueKind, QueueRecord,
     ThrottleRecord, Ticket, Totals,
 };
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
@@ -51,6 +51,8 @@ pub(crate) struct Queue {
     pub totals: Totals,
     pub reschedules: u64,
     dead_letters: u64,
+    stalled_retries: u64,
+    abandonment: Option<AbandonmentRecord>,
     /// The number of scheduled messages.
     scheduled: u64,
     conditional: u64,
@@ -171,6 +173,8 @@ impl Queue {
             totals: row.totals,
             reschedules: row.reschedules,
             dead_letters: row.dead_letters,
+            stalled_retries: row.stalled_retries,
+            abandonment: row.abandonment,
             scheduled: row.counts.scheduled,
             conditional: row.conditional,
             bytes: row.counts.bytes,
@@ -244,6 +248,8 @@ impl Queue {
             kind: self.kind.into(),
             reschedules: self.reschedules,
             dead_letters: self.dead_letters,
+            stalled_retries: self.stalled_retries,
+            abandonment: self.abandonment,
         }
     }
 
@@ -271,6 +277,8 @@ impl Queue {
             debug_assert_eq!(self.ready.count(), self.ready.count_rows(), "ready messages and lanes of `{name}`");
             debug_assert!(self.conditional <= self.scheduled, "conditional messages of `{name}`");
             debug_assert!(self.dead_letters <= self.message_count(), "dead letters of `{name}`");
+            let live = self.scheduled + self.ready.count() + self.leases.count();
+            debug_assert!(self.stalled_retries <= live, "stalled retries of `{name}`");
             debug_assert!(self.retained_bytes + failed.bytes <= self.bytes, "parked bytes of `{name}`");
             debug_assert!(self.retained > 0 || self.retained_bytes == 0, "retained bytes of `{name}`");
             debug_assert!(self.message_count() > 0 || self.bytes == 0, "bytes of the empty queue `{name}`");
@@ -397,6 +405,50 @@ impl Queue {
     pub fn refund(&mut self, ticket: &Ticket) {
         self.bytes -= ticket.size();
         self.dead_letters -= u64::from(ticket.is_dead_letter);
+    }
+
+    /// Returns the number of messages that were requeued for an attempt that is too late.
+    pub fn stalled_retries(&self) -> u64 {
+        self.stalled_retries
+    }
+
+    /// Records that a message that was due at `due_at_ms` has not succeeded, and can run again at `retry_at_ms`.
+    pub fn track_retry(&mut self, ticket: &mut Ticket, due_at_ms: u64, retry_at_ms: u64) {
+        if ticket.pending_since_ms == 0 {
+            ticket.pending_since_ms = due_at_ms.max(1);
+        }
+
+        let pending_ms = retry_at_ms.saturating_sub(ticket.pending_since_ms);
+        self.set_stalled_retry(ticket, pending_ms >= self.settings.effective_stalled_after_ms());
+    }
+
+    /// Reverts [`Self::track_retry`] for a message that leaves the queue, or that a client has given a new due time.
+    #[inline]
+    pub fn untrack_retry(&mut self, ticket: &mut Ticket) {
+        ticket.pending_since_ms = 0;
+        self.set_stalled_retry(ticket, false);
+    }
+
+    #[inline]
+    fn set_stalled_retry(&mut self, ticket: &mut Ticket, is_stalled: bool) {
+        self.stalled_retries -= u64::from(ticket.is_stalled_retry);
+        self.stalled_retries += u64::from(is_stalled);
+        ticket.is_stalled_retry = is_stalled;
+    }
+
+    /// Records that the queue has dropped or dead-lettered a message that had not succeeded.
+    pub fn record_abandonment(&mut self, clock: &Clock) {
+        self.abandonment = Some(AbandonmentRecord { at_ms: clock.elapsed_ms(), successes: self.successes() });
+    }
+
+    pub fn abandonment(&self) -> Option<AbandonmentRecord> {
+        self.abandonment
+    }
+
+    /// Returns the number of messages with which the queue has done what it is for.
+    pub fn successes(&self) -> u64 {
+        let delayed = if self.may_delay() { self.totals.dead_lettered } else { 0 };
+        self.totals.acknowledged + self.totals.routed + delayed
     }
 
     /// Stores a message as retained or failed, and adds it and its failure details to the queue's size.

@@ -88,6 +88,9 @@ pub fn send(
     if row.reached == 0 {
         let totals = &mut step.queues.modify(*queue_id).totals;
         *if targets.queues.is_empty() { &mut totals.dead_letters_lost } else { &mut totals.dead_lettered } += 1;
+        if targets.queues.is_empty() {
+            step.queues.modify(*queue_id).record_abandonment(step.clock);
+        }
         let disposition = if targets.queues.is_empty() { Disposition::Lost } else { Disposition::DeadLettered };
         removal::record_departure(step, departure, disposition);
     }

@@ -71,6 +71,7 @@ fn drop_message(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -
     let queue = step.queues.modify(queue_id);
     queue.refund(&ticket);
     queue.totals.failed_dropped += 1;
+    queue.record_abandonment(step.clock);
     queue.record_event(sequence, &ticket, || HistoryEventKind::Dropped.into());
     step.budget.charge_background(0, 1, 0);
     removal::erase(step, queue_id, sequence, &ticket)

@@ -3,9 +3,9 @@
 use crate::apply::step::{Departure, Step};
 use crate::record::{
     DeathReason, DeathRecord, DedupeKind, Disposition, EndingKind, EndingRecord, HistoryEvent, HistoryEventKind,
-    Ticket, Totals,
+    QueueKind, Ticket, Totals,
 };
-use crate::state::{last_failures, message_records, versions};
+use crate::state::{Queue, last_failures, message_records, versions};
 use crate::store::{Store, StoreResult};
 
 /// The reason that a message is removed from its queue.
@@ -48,6 +48,19 @@ impl Removal {
                 ticket.has_run()
             }
             _ => !ticket.routes_due,
+        }
+    }
+
+    /// Returns whether `queue` gives up on a message, and does not keep it as failed.
+    #[inline]
+    fn abandons(self, queue: &Queue, ticket: &Ticket) -> bool {
+        // An earlier queue has already abandoned a dead letter, and a message in a holding queue is not due yet.
+        let is_work = || !ticket.is_dead_letter && queue.kind() == QueueKind::Ordinary;
+        match self {
+            Removal::Died(DeathReason::Rejected | DeathReason::Exhausted) => !queue.settings().keeps_failed(),
+            Removal::Died(DeathReason::Expired) => is_work() && !queue.may_delay(),
+            Removal::Died(DeathReason::Overflow) | Removal::Evicted => is_work(),
+            Removal::Acknowledged | Removal::Recalled(_) | Removal::Replaced | Removal::Moved | Removal::Routed => false,
         }
     }
 
@@ -111,13 +124,18 @@ pub fn end(
     queue.record_activity(step.clock);
     queue.refund(ticket);
     count(&mut queue.totals, removal);
-    let died = |reason: DeathReason| DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() };
+    if removal.abandons(queue, ticket) {
+        queue.record_abandonment(step.clock);
+    }
+    let mut departed = *ticket;
+    queue.untrack_retry(&mut departed);
+    let died = |reason: DeathReason| DeathRecord { ticket: departed, reason: reason.into(), ..DeathRecord::default() };
     let row = match removal {
         Removal::Died(reason) if queue.settings().dead_letter.is_some() => died(reason),
         Removal::Died(reason) if reason.is_verdict() && queue.settings().keeps_failed() => {
             DeathRecord { failed_at_ms: Some(step.clock.elapsed_ms()), ..died(reason) }
         }
-        Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
+        Removal::Routed => DeathRecord { ticket: departed, is_routed: true, ..DeathRecord::default() },
         _ => {
             let repeats_id = queue.repeats_id_in_history(ticket);
             let record = if repeats_id { message_records::read(step.store, queue_id, sequence, ticket)? } else { None };

@@ -64,6 +64,12 @@ pub fn requeue(
         (_, None) => 0,
     };
     let due_ms = now_ms.saturating_add(delay_ms);
+    match mode {
+        Requeue::Uncounted(1..) => queue.untrack_retry(&mut ticket),
+        // The message keeps its due time, which already tells how long it has waited.
+        Requeue::Uncounted(0) if ticket.pending_since_ms == 0 => {}
+        _ => queue.track_retry(&mut ticket, lease.due_at_ms, due_ms),
+    }
     let mut retry = ticket;
     if delay_ms > 0
         && ticket.expires_at_ms != 0

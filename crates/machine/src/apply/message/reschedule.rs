@@ -30,6 +30,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     let event = || HistoryEvent { due_at_ms: to.due_at_ms, ..HistoryEventKind::Rescheduled.into() };
     let queue = step.queues.modify(queue_id);
     queue.reschedules += 1;
+    queue.untrack_retry(&mut ticket);
     step.actor.record(queue, to.sequence, &ticket, event);
     // A retry that is brought forward stays first in its group.
     if ticket.group != 0 && (found.state != MessageState::Scheduled || to > found.position) {

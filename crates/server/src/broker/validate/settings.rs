@@ -92,6 +92,10 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
         history: under("history", history_settings(settings.history.unwrap_or_default()))?,
         failed: settings.failed.map(|given| under("failed", failed_settings(given))).transpose()?,
         push: settings.push.map(|given| under("push", push_settings(given))).transpose()?.map(Box::new),
+        stalled_after_ms: match settings.stalled_after_ms {
+            0 => 0,
+            after_ms => within("stalled_after_ms", after_ms, TIMEOUT_MS_MIN, HORIZON_MS)?,
+        },
     })
 }
 

@@ -176,6 +176,7 @@ mod tests {
             }),
             aging_ms: 1300,
             work_timeout_ms: 1400,
+            stalled_after_ms: 1450,
             attempts_max: 3,
             auto_delete: true,
             idle_discards: true,
