@@ -38,6 +38,19 @@ pub struct Value<E> {
 
 include!(concat!(env!("OUT_DIR"), "/enums.rs"));
 
+impl crate::v1::QueueStatus {
+    /// Returns the position of the status in a list of the queues that need attention, or `None` if it needs none.
+    pub fn harm_rank(self) -> Option<u8> {
+        match self {
+            Self::Stalled => Some(0),
+            Self::Failing => Some(1),
+            Self::Late => Some(2),
+            Self::Paused => Some(3),
+            Self::Waiting | Self::Healthy | Self::Unspecified => None,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,8 @@
 mod series;
 mod assessment;
 mod monitor;
+#[cfg(test)]
+mod tests;
 
 pub use assessment::Assessment;
-pub use monitor::{PushProblem, QueueMonitor};
+pub use monitor::{Alarm, PushProblem, QueueMonitor};

@@ -66,7 +66,7 @@ export interface QueueInfo extends Record<keyof QueueCounts, number> {
   deliverable: number;
   consumers: number;
   status: EnumName<typeof QueueStatus>;
-  /** The reason that messages wait, if any do. */
+  /** The main reason for the status, if there is anything to report. */
   cause: EnumName<typeof WaitCause> | undefined;
   /** The status, its cause and the remedy, in sentences. */
   explanation: string;

@@ -53,7 +53,7 @@ pub enum QueueCommand {
         /// List only queues whose names start with this prefix
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
-        /// List only late, failing and paused queues, in that order
+        /// List only stalled, failing, late and paused queues, in that order
         #[arg(long)]
         unhealthy: bool,
         #[command(flatten)]
@@ -125,10 +125,10 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
         QueueCommand::List { prefix, unhealthy, read } => {
             let mut queues = read.client(global)?.list_queues(prefix).await?;
             if unhealthy {
-                queues.retain(health::is_unhealthy);
-                queues.sort_by_key(|queue| queue.health.as_ref().map(|health| health.status));
+                queues.retain(|queue| health::harm_rank(queue).is_some());
+                queues.sort_by_key(health::harm_rank);
                 if queues.is_empty() {
-                    output::notice(global.output, "no queue is late, failing or paused");
+                    output::notice(global.output, "no queue is stalled, failing, late or paused");
                     return Ok(());
                 }
             }

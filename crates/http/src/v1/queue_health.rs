@@ -21,12 +21,12 @@ pub fn routes() -> OpenApiRouter<AppState> {
 }
 
 proto_enum! {
-    /// The status of a queue, from the most to the least urgent.
+    /// The status of a queue, from the most to the least harmful.
     QueueStatus
 }
 
 proto_enum! {
-    /// The reason that the oldest ready message has not been delivered.
+    /// The reason that a queue's work is not done.
     WaitCause
 }
 
@@ -39,7 +39,7 @@ proto_enum! {
 #[derive(Serialize, ToSchema)]
 pub struct QueueHealth {
     status: Option<QueueStatus>,
-    /// Null if no message is waiting.
+    /// The main reason for the status. Null if there is nothing to report.
     cause: Option<WaitCause>,
     /// The status, its cause and the remedy, in sentences. The wording can change.
     explanation: String,

@@ -19,8 +19,8 @@ use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, PUSH_QUEUE_HEADER, QueueSettings, has_push_headers};
 use crate::record::{
-    AbandonmentRecord, AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueKind, QueueRecord,
-    ThrottleRecord, Ticket, Totals,
+    AbandonmentRecord, AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueKind,
+    QueueRecord, ThrottleRecord, Ticket, Totals,
 };
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
 use dedupe::DedupeIndex;

@@ -1,12 +1,15 @@
 //! Derives a queue's status from its vitals and recent activity, and explains it in words.
 
-use dwell_machine::{GroupObstacle, LATE_AFTER_MS, Obstacle, RateLimit, Vitals};
+use dwell_machine::{Abandonment, GroupObstacle, LATE_AFTER_MS, Obstacle, RateLimit, Vitals};
 use dwell_proto::v1::{self, QueueStatus, WaitCause};
 
 use super::series::{Activity, FAILURE_WINDOW_MS};
+use crate::admission::units::format_duration;
 
 /// The share of recent attempts that must have failed for a queue to be failing.
 const FAILING_PERCENT: u64 = 10;
+/// The shortest time for which an abandoned message makes its queue failing.
+pub(super) const ABANDONMENT_MS_MIN: u64 = 3_600_000;
 
 /// The health of a queue at one time.
 pub struct Assessment {
@@ -18,28 +21,65 @@ pub struct Assessment {
 }
 
 impl Assessment {
-    /// Returns the most urgent status that applies.
-    pub fn status(&self) -> QueueStatus {
-        let Vitals { counts, is_paused, obstacle, .. } = &self.vitals;
-        let should_wait = matches!(obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry));
-        if matches!(obstacle, Some(Obstacle::NamespacePaused)) {
-            // Restored failures must not hide that nothing is delivered until an operator resumes the namespace.
-            QueueStatus::Paused
-        } else if self.lateness_ms() >= LATE_AFTER_MS && !should_wait {
-            QueueStatus::Late
-        } else if counts.failed > 0 || counts.retained > 0 || self.fails_often() || self.push_problem.is_some() {
-            QueueStatus::Failing
-        } else if *is_paused {
-            QueueStatus::Paused
-        } else if self.is_held() || obstacle.as_ref().is_some_and(|obstacle| *obstacle != Obstacle::AwaitingExpiry) {
-            QueueStatus::Waiting
-        } else {
-            QueueStatus::Healthy
+    /// Returns the most harmful status that applies, and the main reason for it.
+    pub fn verdict(&self) -> (QueueStatus, WaitCause) {
+        // Restored failures must not hide that nothing is delivered until an operator resumes the namespace.
+        if self.vitals.obstacle == Some(Obstacle::NamespacePaused) {
+            return (QueueStatus::Paused, WaitCause::NamespacePaused);
+        }
+        if let Some(cause) = self.stall() {
+            return (QueueStatus::Stalled, cause);
+        }
+        if let Some(cause) = self.failure() {
+            return (QueueStatus::Failing, cause);
+        }
+        if self.vitals.is_paused {
+            return (QueueStatus::Paused, WaitCause::Paused);
+        }
+
+        match self.wait_cause() {
+            WaitCause::Unspecified if self.lacks_workers() => (QueueStatus::Waiting, WaitCause::NoConsumers),
+            cause @ (WaitCause::Unspecified | WaitCause::AwaitingExpiry) => (QueueStatus::Healthy, cause),
+            cause if self.lateness_ms() >= LATE_AFTER_MS => (QueueStatus::Late, cause),
+            cause => (QueueStatus::Waiting, cause),
         }
     }
 
-    /// Returns the reason that messages wait.
-    pub fn cause(&self) -> WaitCause {
+    /// Returns the most harmful status that applies.
+    pub fn status(&self) -> QueueStatus {
+        self.verdict().0
+    }
+
+    /// Returns the reason that a due message has not succeeded in time, if there is such a message.
+    fn stall(&self) -> Option<WaitCause> {
+        if !self.expects_progress() {
+            None
+        } else if self.lateness_ms() >= self.vitals.stalled_after_ms && !self.drains_at_rate_limit() {
+            Some(self.wait_cause())
+        } else if self.vitals.stalled_retries > 0 {
+            Some(WaitCause::Retries)
+        } else {
+            self.runs_too_long().then_some(WaitCause::StillRunning)
+        }
+    }
+
+    /// Returns the most harmful reason that work is not getting done, however recently it was due.
+    fn failure(&self) -> Option<WaitCause> {
+        let vitals = &self.vitals;
+        let causes = [
+            (self.push_problem.is_some(), WaitCause::PushStopped),
+            (vitals.obstacle == Some(Obstacle::DeadLetter), WaitCause::DeadLetters),
+            (vitals.counts.failed > 0, WaitCause::FailedMessages),
+            (vitals.counts.retained > 0, WaitCause::RetainedMessages),
+            (self.abandonment().is_some(), WaitCause::AbandonedMessages),
+            (vitals.has_suspended_schedule, WaitCause::ScheduleSuspended),
+            (self.fails_often(), WaitCause::FailedAttempts),
+        ];
+        causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
+    }
+
+    /// Returns the reason that the oldest ready message waits.
+    fn wait_cause(&self) -> WaitCause {
         if self.is_held() {
             return WaitCause::RateLimit;
         }
@@ -75,9 +115,10 @@ impl Assessment {
             _ => 0,
         };
         let explanation = self.explain(may_browse);
+        let (status, cause) = self.verdict();
         v1::QueueHealth {
-            status: self.status().into(),
-            cause: self.cause().into(),
+            status: status.into(),
+            cause: cause.into(),
             explanation,
             blocking_sequence,
             recent_attempts: self.activity.attempts,
@@ -87,6 +128,43 @@ impl Assessment {
 
     fn lateness_ms(&self) -> u64 {
         self.vitals.waiting_since_ms.map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms))
+    }
+
+    /// Returns whether the queue is neither paused nor meant to store its messages.
+    fn expects_progress(&self) -> bool {
+        let is_store = matches!(self.vitals.obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry));
+        !self.vitals.is_paused && !is_store
+    }
+
+    /// Returns whether the workers take messages as fast as a rate limit allows. Without workers, its tokens go unused.
+    fn drains_at_rate_limit(&self) -> bool {
+        let is_throttled = |margin_ms: u64| {
+            self.vitals.throttled_until_ms.is_some_and(|until_ms| self.now_ms < until_ms.saturating_add(margin_ms))
+        };
+        match self.vitals.obstacle {
+            Some(Obstacle::Group(_, GroupObstacle::RateLimit(_))) => true,
+            // Other messages use the tokens, and this one waits for something else.
+            Some(Obstacle::Group(..) | Obstacle::EarlierVersion | Obstacle::Suspect) => false,
+            // A replica learns a little later that the next token was taken.
+            Some(Obstacle::RateLimit(_)) => is_throttled(LATE_AFTER_MS),
+            _ => is_throttled(0),
+        }
+    }
+
+    fn runs_too_long(&self) -> bool {
+        let is_too_long = |since_ms| self.now_ms.saturating_sub(since_ms) >= self.vitals.stalled_after_ms;
+        self.vitals.running_since_ms.is_some_and(is_too_long)
+    }
+
+    /// Returns the last abandonment, unless the queue has recovered from it.
+    fn abandonment(&self) -> Option<Abandonment> {
+        let is_recent = |last: &Abandonment| self.now_ms.saturating_sub(last.at_ms) < ABANDONMENT_MS_MIN;
+        self.vitals.abandonment.filter(|last| is_recent(last) || !last.has_succeeded_since)
+    }
+
+    /// Returns whether nobody would take the scheduled messages. A worker that polls shows only in recent attempts.
+    fn lacks_workers(&self) -> bool {
+        self.vitals.is_unattended && self.activity.attempts == 0
     }
 
     fn fails_often(&self) -> bool {
@@ -112,16 +190,56 @@ impl Assessment {
     }
 
     fn explain(&self, may_browse: bool) -> String {
-        let (counts, Activity { attempts, failures, .. }) = (self.vitals.counts, self.activity);
+        let (status, cause) = self.verdict();
+        let mut sentences = self.describe_stalls();
+        sentences.extend(self.describe_failures());
+
+        if let Some(obstacle) = self.obstacle().or(self.vitals.is_paused.then_some(&Obstacle::Paused)) {
+            let is_main_cause = status != QueueStatus::Failing && cause == self.wait_cause();
+            let position = if is_main_cause { 0 } else { sentences.len() };
+            sentences.insert(position, self.describe(obstacle, may_browse));
+        } else if self.lacks_workers() {
+            sentences.push(
+                "Messages are scheduled, but no consumer is connected. That is normal if the workers poll, or start \
+                 on demand."
+                    .to_owned(),
+            );
+        }
+
+        if sentences.is_empty() { "No messages are waiting.".to_owned() } else { sentences.join(" ") }
+    }
+
+    fn describe_stalls(&self) -> Vec<String> {
         let mut sentences = Vec::new();
+        if !self.expects_progress() {
+            return sentences;
+        }
+
+        let limit = format_duration(self.vitals.stalled_after_ms);
+        if self.vitals.stalled_retries > 0 {
+            let messages = plural(self.vitals.stalled_retries, "message");
+            sentences.push(format!(
+                "Retries keep {messages} from succeeding within {limit}. Fix the errors, or raise `stalled_after`."
+            ));
+        }
+        if self.runs_too_long() {
+            sentences.push(format!(
+                "A message has been due for at least {limit}, and is still running. Check its worker, or raise \
+                 `stalled_after`."
+            ));
+        }
+        sentences
+    }
+
+    fn describe_failures(&self) -> Vec<String> {
+        let counts = self.vitals.counts;
+        let Activity { attempts, failures, .. } = self.activity;
+        let mut sentences = Vec::new();
+
         sentences.extend(self.push_problem.iter().map(|problem| format!("Push has stopped: {problem}.")));
         if self.is_held() {
             let wait = plural((self.vitals.push_held_until_ms - self.now_ms).div_ceil(1000), "second");
             sentences.push(format!("The endpoint answered 429 (Too Many Requests), so push resumes in {wait}."));
-        }
-        if self.fails_often() {
-            let (attempts, minutes) = (plural(attempts, "attempt"), FAILURE_WINDOW_MS / 60_000);
-            sentences.push(format!("{failures} of {attempts} failed in the last {minutes} minutes."));
         }
         if counts.failed > 0 {
             sentences.push(format!("{} must be retried or recalled.", plural(counts.failed, "failed message")));
@@ -131,11 +249,20 @@ impl Assessment {
             sentences
                 .push(format!("{retained} cannot be routed, because the target is missing or does not accept more."));
         }
-        if let Some(obstacle) = self.obstacle().or(self.vitals.is_paused.then_some(&Obstacle::Paused)) {
-            let position = if self.status() == QueueStatus::Failing { sentences.len() } else { 0 };
-            sentences.insert(position, self.describe(obstacle, may_browse));
+        if let Some(last) = self.abandonment() {
+            let age = plural(self.now_ms.saturating_sub(last.at_ms) / 60_000, "minute");
+            let since = if last.has_succeeded_since { "" } else { ", and none has succeeded since" };
+            sentences.push(format!("A message was dropped or dead-lettered {age} ago{since}."));
         }
-        if sentences.is_empty() { "No messages are waiting.".to_owned() } else { sentences.join(" ") }
+        if self.vitals.has_suspended_schedule {
+            sentences.push("A schedule that publishes to this queue is suspended.".to_owned());
+        }
+        if self.fails_often() {
+            let attempts = plural(attempts, "attempt");
+            let minutes = FAILURE_WINDOW_MS / 60_000;
+            sentences.push(format!("{failures} of {attempts} failed in the last {minutes} minutes."));
+        }
+        sentences
     }
 
     fn describe(&self, obstacle: &Obstacle, may_browse: bool) -> String {
@@ -233,24 +360,42 @@ fn plural(count: u64, noun: &str) -> String {
 mod tests {
     use super::*;
 
-    fn waiting(obstacle: Obstacle, now_ms: u64) -> Assessment {
-        let vitals = Vitals { waiting_since_ms: Some(0), obstacle: Some(obstacle), ..Vitals::default() };
+    const STALLED_AFTER_MS: u64 = 60_000;
+
+    fn idle(now_ms: u64) -> Assessment {
+        let vitals = Vitals { stalled_after_ms: STALLED_AFTER_MS, ..Vitals::default() };
         Assessment { vitals, activity: Activity::default(), now_ms, push_problem: None }
     }
 
+    fn waiting(obstacle: Obstacle, now_ms: u64) -> Assessment {
+        let mut queue = idle(now_ms);
+        queue.vitals.waiting_since_ms = Some(0);
+        queue.vitals.obstacle = Some(obstacle);
+        queue
+    }
+
     #[test]
-    fn waiting_becomes_late_unless_the_queue_is_meant_for_it() {
-        assert_eq!(waiting(Obstacle::NoConsumers, LATE_AFTER_MS - 1).status(), QueueStatus::Waiting);
-        for (obstacle, status, cause) in [
-            (Obstacle::NoConsumers, QueueStatus::Late, WaitCause::NoConsumers),
-            (Obstacle::LowDisk, QueueStatus::Late, WaitCause::LowDisk),
-            (Obstacle::Suspect, QueueStatus::Late, WaitCause::Suspect),
-            (Obstacle::DeadLetter, QueueStatus::Waiting, WaitCause::DeadLetters),
-            (Obstacle::AwaitingExpiry, QueueStatus::Healthy, WaitCause::AwaitingExpiry),
+    fn waiting_becomes_late_and_then_stalled_unless_the_queue_is_meant_for_it() {
+        use QueueStatus::{Failing, Healthy, Late, Stalled, Waiting};
+
+        for (obstacle, statuses, cause) in [
+            (Obstacle::NoConsumers, [Waiting, Late, Stalled], WaitCause::NoConsumers),
+            (Obstacle::LowDisk, [Waiting, Late, Stalled], WaitCause::LowDisk),
+            (Obstacle::Suspect, [Waiting, Late, Stalled], WaitCause::Suspect),
+            (Obstacle::DeadLetter, [Failing; 3], WaitCause::DeadLetters),
+            (Obstacle::AwaitingExpiry, [Healthy; 3], WaitCause::AwaitingExpiry),
         ] {
-            let queue = waiting(obstacle, LATE_AFTER_MS);
-            assert_eq!((queue.status(), queue.cause()), (status, cause));
+            for (now_ms, status) in [LATE_AFTER_MS - 1, LATE_AFTER_MS, STALLED_AFTER_MS].into_iter().zip(statuses) {
+                assert_eq!(waiting(obstacle.clone(), now_ms).verdict(), (status, cause));
+            }
         }
+    }
+
+    #[test]
+    fn a_failure_outranks_lateness() {
+        let mut queue = waiting(Obstacle::NoConsumers, LATE_AFTER_MS);
+        queue.vitals.has_suspended_schedule = true;
+        assert_eq!(queue.verdict(), (QueueStatus::Failing, WaitCause::ScheduleSuspended));
     }
 
     #[test]
@@ -272,15 +417,14 @@ mod tests {
         assert_eq!((health.status(), health.cause()), (QueueStatus::Waiting, WaitCause::RateLimit));
         assert!(health.explanation.ends_with("push resumes in 2 seconds."), "{health:?}");
         queue.now_ms = 2000;
-        assert_eq!(queue.cause(), WaitCause::SlowEndpoint);
+        assert_eq!(queue.verdict().1, WaitCause::SlowEndpoint);
     }
 
     #[test]
     fn rare_failures_do_not_make_a_queue_failing() {
         for (attempts, status) in [(10, QueueStatus::Failing), (11, QueueStatus::Healthy)] {
             let activity = Activity { rates: None, attempts, failures: 1 };
-            let health =
-                Assessment { vitals: Vitals::default(), activity, now_ms: 0, push_problem: None }.to_api(false);
+            let health = Assessment { activity, ..idle(0) }.to_api(false);
             assert_eq!((health.status(), health.recent_failures, health.recent_attempts), (status, 1, attempts));
         }
     }
@@ -289,7 +433,7 @@ mod tests {
     fn workers_that_poll_count_as_consumers() {
         let mut queue = waiting(Obstacle::NoConsumers, LATE_AFTER_MS);
         queue.activity.rates = Some(v1::QueueRates { acknowledged: 1.0, ..Default::default() });
-        assert_eq!(queue.cause(), WaitCause::SlowHandlers);
+        assert_eq!(queue.verdict().1, WaitCause::SlowHandlers);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::types::GroupId;
 use dwell_machine::{Vitals, VitalsScan};
 use dwell_metrics::RegistryExt as _;
-use dwell_proto::v1;
+use dwell_proto::v1::{self, QueueStatus, WaitCause};
 use parking_lot::Mutex;
 use prometheus::Registry;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -33,6 +33,18 @@ const SAMPLES_MAX: usize = 100_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of unapplied log entries above which a replica is not sampled, because its state is not current.
 const LAG_MAX: u64 = 1000;
+/// The number of rounds between two searches for stalled and failing queues.
+const ROUNDS_PER_SEARCH: u64 = 6;
+/// The maximum number of alarms in a namespace.
+const ALARMS_MAX: usize = 100;
+
+/// A queue that was stalled or failing when its leader last searched all queues.
+#[derive(Debug, Clone)]
+pub struct Alarm {
+    pub queue: String,
+    pub status: QueueStatus,
+    pub cause: WaitCause,
+}
 
 /// The reason that a push queue is not being pushed, if there is one.
 pub type PushProblem = Arc<Mutex<Option<String>>>;
@@ -54,6 +66,7 @@ struct ReplicaSamples {
     /// The applied log index at the start of the last complete round.
     applied_index: Option<u64>,
     queues: FxHashMap<u64, Series>,
+    alarms: Vec<Alarm>,
 }
 
 impl QueueMonitor {
@@ -65,6 +78,11 @@ impl QueueMonitor {
         let activity = activity.unwrap_or_else(|| Series::new(&vitals, now_ms).activity(&current));
         let push_problem = self.0.lock().push_problems.get(&(group.group_id, vitals.id)).and_then(Weak::upgrade);
         Assessment { vitals, activity, now_ms, push_problem: push_problem.and_then(|it| it.lock().clone()) }
+    }
+
+    /// Returns the most harmful alarms of a namespace. There are none unless this node is its leader.
+    pub fn alarms(&self, group_id: GroupId) -> Vec<Alarm> {
+        self.0.lock().replicas.get(&group_id).map(|replica| replica.alarms.clone()).unwrap_or_default()
     }
 
     /// Returns an empty problem, which is part of a queue's assessment until it is dropped or replaced.
@@ -96,6 +114,7 @@ impl QueueMonitor {
     pub async fn run(self, groups: impl Fn() -> Vec<Group>, health: ReplicaHealth) {
         let started = Instant::now();
         let mut next_round = started + INTERVAL;
+        let mut rounds: u64 = 0;
         loop {
             tokio::time::sleep(if started.elapsed() < STARTUP_PERIOD { FIRST_SAMPLE_INTERVAL } else { INTERVAL }).await;
             let (is_round, mut hosted) = (Instant::now() >= next_round, FxHashSet::default());
@@ -107,6 +126,9 @@ impl QueueMonitor {
                 {
                     tracing::debug!(group = ?group.group_id, "could not sample the queues of a replica");
                 }
+                if is_round && rounds.is_multiple_of(ROUNDS_PER_SEARCH) {
+                    self.update_alarms(&group).await;
+                }
                 tokio::task::coop::consume_budget().await;
             }
             if is_round {
@@ -115,6 +137,7 @@ impl QueueMonitor {
                 samples.push_problems.retain(|_, problem| problem.strong_count() > 0);
                 samples.fit(SAMPLES_MAX);
                 next_round = Instant::now() + INTERVAL;
+                rounds += 1;
             }
         }
     }
@@ -132,11 +155,8 @@ impl QueueMonitor {
             Some(VitalsScan { prefix: String::new(), after: None, limit: usize::MAX, finds_obstacles: false });
         let mut existing = FxHashSet::default();
         while let Some(scan) = rest {
-            let read = group
-                .reads()
-                .read_rows(Consistency::Stale, move |machine, store| machine.scan_vitals(store, &scan, |_| true));
             let page;
-            (page, rest) = tokio::time::timeout(READ_TIMEOUT, read).await.ok()?.ok()?.ok()?;
+            (page, rest) = read_page(group, scan).await?;
             existing.extend(page.iter().map(|vitals| vitals.id));
             self.update(group, |replica, now_ms, slot_ms| replica.record(&page, now_ms, slot_ms));
         }
@@ -147,12 +167,54 @@ impl QueueMonitor {
         Some(())
     }
 
+    /// Replaces a replica's alarms. If a read fails, the previous ones remain.
+    async fn update_alarms(&self, group: &Group) {
+        let is_leader = group.status().leader_id == Some(group.node_id);
+        let found = if is_leader { self.find_alarms(group).await } else { Some(Vec::new()) };
+        if let Some(alarms) = found {
+            self.update(group, |replica, _, _| replica.alarms = alarms);
+        }
+    }
+
+    /// Assesses every queue of a replica, because a scrape assesses only those that it exports.
+    async fn find_alarms(&self, group: &Group) -> Option<Vec<Alarm>> {
+        let mut alarms = Vec::new();
+        let mut rest =
+            Some(VitalsScan { prefix: String::new(), after: None, limit: usize::MAX, finds_obstacles: true });
+        while let Some(scan) = rest {
+            let page;
+            (page, rest) = read_page(group, scan).await?;
+            add_alarms(&mut alarms, page.into_iter().map(|vitals| self.assess(group, vitals)));
+        }
+        Some(alarms)
+    }
+
     /// Calls `change` with a replica's samples, the cluster time and the slot width.
     fn update<T>(&self, group: &Group, change: impl FnOnce(&mut ReplicaSamples, u64, u64) -> T) -> T {
         let mut samples = self.0.lock();
         let slot_ms = samples.slot_ms();
         change(samples.replicas.entry(group.group_id).or_default(), group.clock.now_ms(), slot_ms)
     }
+}
+
+/// Returns the next vitals and the rest of the scan, or `None` if the read fails.
+async fn read_page(group: &Group, scan: VitalsScan) -> Option<(Vec<Vitals>, Option<VitalsScan>)> {
+    let read =
+        group.reads().read_rows(Consistency::Stale, move |machine, store| machine.scan_vitals(store, &scan, |_| true));
+    tokio::time::timeout(READ_TIMEOUT, read).await.ok()?.ok()?.ok()
+}
+
+/// Adds the stalled and failing queues to `alarms`, and keeps the [`ALARMS_MAX`] most harmful ones.
+fn add_alarms(alarms: &mut Vec<Alarm>, queues: impl Iterator<Item = Assessment>) {
+    for queue in queues {
+        let (status, cause) = queue.verdict();
+        if matches!(status, QueueStatus::Stalled | QueueStatus::Failing) {
+            alarms.push(Alarm { queue: queue.vitals.name, status, cause });
+        }
+    }
+
+    alarms.sort_by_key(|alarm| alarm.status.harm_rank());
+    alarms.truncate(ALARMS_MAX);
 }
 
 impl ReplicaSamples {
@@ -199,6 +261,22 @@ impl Samples {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failing_queues_do_not_crowd_out_the_alarm_of_a_stalled_one() {
+        let healthy = Vitals { stalled_after_ms: 1000, ..Vitals::default() };
+        let failing = Vitals { has_suspended_schedule: true, ..healthy.clone() };
+        let stalled = Vitals { stalled_retries: 1, ..healthy.clone() };
+        let assess = |vitals| Assessment { vitals, activity: Default::default(), now_ms: 0, push_problem: None };
+
+        let mut alarms = Vec::new();
+        add_alarms(&mut alarms, [healthy].into_iter().map(assess));
+        assert!(alarms.is_empty());
+
+        add_alarms(&mut alarms, vec![failing; ALARMS_MAX].into_iter().map(assess));
+        add_alarms(&mut alarms, [stalled].into_iter().map(assess));
+        assert_eq!((alarms.len(), alarms[0].status), (ALARMS_MAX, QueueStatus::Stalled));
+    }
 
     #[test]
     fn many_busy_queues_lower_the_resolution_until_they_are_idle() {

@@ -242,9 +242,9 @@ class QueueInfo:
     version: int = 0
     """The highest version with which the queue has been declared."""
     status: str = "healthy"
-    """One of "late", "failing", "paused", "waiting" and "healthy"."""
+    """One of "stalled", "failing", "late", "paused", "waiting" and "healthy"."""
     cause: str | None = None
-    """The reason that messages wait, such as "no_consumers"."""
+    """The main reason for the status, such as "no_consumers"."""
     explanation: str = ""
     """The status, its cause and the remedy, in sentences."""
 

@@ -20,7 +20,8 @@ Every node serves these metrics at `GET /metrics` on its HTTP port, in the Prome
   Queue histograms are the exception: a node records them only while it leads, so sum them across nodes.
 - **A node exports at most 100 namespaces and 1,000 queues.** It exports its oldest namespaces, starting with `default`.
   Above the queue limit, each namespace gets an equal share: its first queues by name or, for histograms, its oldest
-  queues. The `dwell_node_*` totals include all of the node's replicas.
+  queues. The `dwell_node_*` totals include all of the node's replicas. A leader also exports `dwell_queue_status` for up to
+  100 more stalled or failing queues in each namespace, and 1,000 in all.
 - **On Kubernetes, scrape with `honor_labels: true`,** as the chart's ServiceMonitor does. Otherwise, the pod's
   namespace replaces Dwell's `namespace` label.
 

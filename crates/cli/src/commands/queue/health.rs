@@ -1,6 +1,6 @@
 //! Table and JSON output for the health, consumers and samples of queues.
 
-use dwell_client::{Queue, QueueConsumer, QueueHealth, QueueRates, QueueSample, QueueStatus, WaitCause};
+use dwell_client::{Queue, QueueConsumer, QueueRates, QueueSample, QueueStatus, WaitCause};
 use dwell_http::resources;
 use serde_json::{Value, json};
 
@@ -8,37 +8,22 @@ use crate::output::Listed;
 use crate::output::render::value_name;
 use crate::time::{format_duration_ms, format_time_ms};
 
-/// Returns whether a queue is late, failing or paused.
-pub fn is_unhealthy(queue: &Queue) -> bool {
-    let status = queue.health.as_ref().map(QueueHealth::status);
-    matches!(status, Some(QueueStatus::Late | QueueStatus::Failing | QueueStatus::Paused))
+/// Returns a key that sorts the most harmful status first, or `None` if the queue needs no attention.
+pub fn harm_rank(queue: &Queue) -> Option<u8> {
+    queue.health.as_ref()?.status().harm_rank()
 }
 
 /// Formats a status with its cause, such as `late: no consumers`.
 pub fn status_text(queue: &Queue) -> String {
     let Some(health) = &queue.health else { return String::new() };
+    let status = value_name(health.status());
     match (health.status(), health.cause()) {
-        (QueueStatus::Waiting, WaitCause::SlowHandlers | WaitCause::SlowEndpoint) => "waiting".to_owned(),
-        (status @ (QueueStatus::Late | QueueStatus::Waiting), cause) => {
-            format!("{}: {}", value_name(status), value_name(cause).replace('_', " "))
-        }
         (QueueStatus::Healthy, WaitCause::AwaitingExpiry) => "healthy: delay queue".to_owned(),
-        (QueueStatus::Failing, _) => format!("failing: {}", failure_causes(queue, health)),
-        (status, _) => value_name(status).to_owned(),
+        (QueueStatus::Waiting, WaitCause::SlowHandlers | WaitCause::SlowEndpoint)
+        | (QueueStatus::Paused, _)
+        | (_, WaitCause::Unspecified) => status.to_owned(),
+        (_, cause) => format!("{status}: {}", value_name(cause).replace('_', " ")),
     }
-}
-
-fn failure_causes(queue: &Queue, health: &QueueHealth) -> String {
-    let (counts, failures) = (queue.counts.unwrap_or_default(), health.recent_failures);
-    let mut causes = Vec::new();
-    causes.extend((failures > 0).then(|| format!("{failures}/{} attempts", health.recent_attempts)));
-    causes.extend((counts.failed > 0).then(|| "failed messages".to_owned()));
-    causes.extend((counts.retained > 0).then(|| "unroutable messages".to_owned()));
-    // The server reports this cause only while a message waits, but it is the only one that has no count.
-    if causes.is_empty() || health.cause() == WaitCause::PushStopped {
-        causes.push("push stopped".to_owned());
-    }
-    causes.join(", ")
 }
 
 impl Listed<7> for QueueConsumer {
@@ -88,21 +73,22 @@ impl Listed<8> for QueueSample {
 
 #[cfg(test)]
 mod tests {
-    use dwell_client::QueueCounts;
+    use dwell_client::QueueHealth;
 
     use super::*;
 
     #[test]
-    fn a_failing_status_names_its_causes() {
-        for (recent_failures, failed, retained, expected) in [
-            (0, 1, 0, "failing: failed messages"),
-            (2, 0, 1, "failing: 2/5 attempts, unroutable messages"),
-            (0, 0, 0, "failing: push stopped"),
+    fn a_status_names_its_cause_unless_that_adds_nothing() {
+        for (status, cause, expected) in [
+            (QueueStatus::Stalled, WaitCause::StillRunning, "stalled: still running"),
+            (QueueStatus::Failing, WaitCause::FailedMessages, "failing: failed messages"),
+            (QueueStatus::Paused, WaitCause::Paused, "paused"),
+            (QueueStatus::Waiting, WaitCause::NoConsumers, "waiting: no consumers"),
+            (QueueStatus::Waiting, WaitCause::SlowHandlers, "waiting"),
+            (QueueStatus::Healthy, WaitCause::Unspecified, "healthy"),
         ] {
-            let status = QueueStatus::Failing.into();
-            let health = Some(QueueHealth { status, recent_failures, recent_attempts: 5, ..Default::default() });
-            let counts = Some(QueueCounts { failed, retained, ..Default::default() });
-            assert_eq!(status_text(&Queue { health, counts, ..Default::default() }), expected);
+            let health = Some(QueueHealth { status: status.into(), cause: cause.into(), ..Default::default() });
+            assert_eq!(status_text(&Queue { health, ..Default::default() }), expected);
         }
     }
 }

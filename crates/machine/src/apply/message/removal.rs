@@ -60,7 +60,9 @@ impl Removal {
             Removal::Died(DeathReason::Rejected | DeathReason::Exhausted) => !queue.settings().keeps_failed(),
             Removal::Died(DeathReason::Expired) => is_work() && !queue.may_delay(),
             Removal::Died(DeathReason::Overflow) | Removal::Evicted => is_work(),
-            Removal::Acknowledged | Removal::Recalled(_) | Removal::Replaced | Removal::Moved | Removal::Routed => false,
+            Removal::Acknowledged | Removal::Recalled(_) | Removal::Replaced | Removal::Moved | Removal::Routed => {
+                false
+            }
         }
     }
 

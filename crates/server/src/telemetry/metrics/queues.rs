@@ -3,10 +3,11 @@
 use dwell_machine::QueueView;
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::enums::ApiEnum as _;
-use dwell_proto::v1::QueueStatus;
+use dwell_proto::v1::{QueueStatus, WaitCause};
 use prometheus::{GaugeVec, Opts, Registry};
+use rustc_hash::FxHashSet;
 
-use crate::queue_health::Assessment;
+use crate::queue_health::{Alarm, Assessment};
 
 /// The maximum number of queues that get their own time series, across all namespaces. This limits the size of a
 /// Prometheus scrape.
@@ -49,17 +50,36 @@ pub fn record_ages(exported: &[ExportedQueues<'_>], now_ms: u64, scrape: &Regist
     Ok(())
 }
 
-/// Records the status of each queue.
-pub fn record_statuses(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prometheus::Result<()> {
-    let help = "Always 1. The labels give the queue's status (`late`, `failing`, `paused`, `waiting` or `healthy`) and, \
-                if it is late, the cause, such as `no_consumers`.";
+/// Records the status of each exported queue, and of up to [`QUEUES_MAX`] others that have an alarm, so that the limits
+/// on exported queues cannot silence an alert. `alarms` has the name of each alarm's namespace.
+pub fn record_statuses(
+    exported: &[ExportedQueues<'_>],
+    mut alarms: Vec<(&str, Alarm)>,
+    scrape: &Registry,
+) -> prometheus::Result<()> {
+    let help = "Always 1. The labels give the queue's status (`stalled`, `failing`, `late`, `paused`, `waiting` or \
+                `healthy`) and, for the first three, the cause, such as `no_consumers`. A namespace's leader also \
+                reports stalled and failing queues that exceed the limits on exported queues.";
     let statuses = scrape.gauge_vec("dwell_queue_status", help, &["namespace", "queue", "status", "cause"])?;
+    let record = |namespace: &str, queue: &str, status: QueueStatus, cause: WaitCause| {
+        let has_cause = matches!(status, QueueStatus::Stalled | QueueStatus::Failing | QueueStatus::Late);
+        let cause = cause.public_name().filter(|_| has_cause).unwrap_or_default();
+        statuses.with_label_values(&[namespace, queue, status.public_name().unwrap_or_default(), cause]).set(1);
+    };
+
+    let mut recorded = FxHashSet::default();
     for ExportedQueues { namespace, health, .. } in exported {
         for queue in *health {
-            let cause = queue.cause().public_name().filter(|_| queue.status() == QueueStatus::Late);
-            let [status, cause] = [queue.status().public_name(), cause].map(Option::unwrap_or_default);
-            statuses.with_label_values(&[*namespace, &queue.vitals.name, status, cause]).set(1);
+            let (status, cause) = queue.verdict();
+            record(namespace, &queue.vitals.name, status, cause);
+            recorded.insert((*namespace, queue.vitals.name.as_str()));
         }
+    }
+
+    alarms.sort_by_key(|(_, alarm)| alarm.status.harm_rank());
+    let others = alarms.iter().filter(|(namespace, alarm)| !recorded.contains(&(*namespace, alarm.queue.as_str())));
+    for (namespace, alarm) in others.take(QUEUES_MAX) {
+        record(namespace, &alarm.queue, alarm.status, alarm.cause);
     }
     Ok(())
 }
@@ -201,6 +221,16 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stalled_queue_has_a_status_even_if_it_is_not_exported() {
+        let alarm = Alarm { queue: "mail".to_owned(), status: QueueStatus::Stalled, cause: WaitCause::NoConsumers };
+        let scrape = Registry::new();
+        record_statuses(&[], vec![("shop", alarm)], &scrape).unwrap();
+
+        let text = prometheus::TextEncoder::new().encode_to_string(&scrape.gather()).unwrap();
+        assert!(text.contains(r#"{cause="no_consumers",namespace="shop",queue="mail",status="stalled"} 1"#), "{text}");
+    }
 
     #[test]
     fn a_namespace_with_many_queues_does_not_hide_those_of_the_others() {

@@ -207,7 +207,12 @@ async fn record_exported_queues(
         exported.push(ExportedQueues { namespace, queues, ready_since, health });
     }
     record_queues(&exported, scrape)?;
-    record_statuses(&exported, scrape)?;
+    let mut alarms = Vec::new();
+    for replica in replicas {
+        let found = replica.queue_monitor.alarms(replica.group.group_id);
+        alarms.extend(found.into_iter().map(|alarm| (replica.namespace.name(), alarm)));
+    }
+    record_statuses(&exported, alarms, scrape)?;
     record_ages(&exported, now_ms, scrape)?;
     Ok(times.into_families())
 }

@@ -1,14 +1,12 @@
 //! Tests the responses with which an endpoint slows push down or refuses a message.
 
-use dwell_client::WaitCause;
-
 use super::*;
 
 async fn until_held(client: &Client) {
     until("the queue is held back", async || {
         let Ok(queue) = client.describe_queue("hooks").await else { return false };
         let health = queue.health.unwrap();
-        let is_explained = health.cause() == WaitCause::RateLimit && health.explanation.contains("429");
+        let is_explained = health.explanation.contains("429");
         is_explained && queue.consumers == 1 && queue.counts.unwrap().leased == 0
     })
     .await;

@@ -72,13 +72,8 @@ impl QueuesHandler {
 }
 
 fn rank(status: QueueStatus) -> u8 {
-    match status {
-        QueueStatus::Late => 0,
-        QueueStatus::Failing => 1,
-        QueueStatus::Paused => 2,
-        // A busy queue alternates between these, and should keep its place.
-        QueueStatus::Waiting | QueueStatus::Healthy | QueueStatus::Unspecified => 3,
-    }
+    // A busy queue alternates between waiting and healthy, and should keep its place.
+    status.harm_rank().unwrap_or(u8::MAX)
 }
 
 fn parse_token(token: &str) -> Result<(u8, String), RequestError> {
