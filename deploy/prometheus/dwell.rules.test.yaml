@@ -6,6 +6,104 @@ rule_files:
 evaluation_interval: 15s
 
 tests:
+  # A rate limit, a pause and a lagging follower page nobody. A namespace beyond the limit on metrics does.
+  - interval: 1m
+    input_series:
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
+        values: 1x20
+      - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="default", queue="daily", status="stalled", cause="no_consumers"}'
+        values: 1x20
+      - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="unexported", queue="mail", status="stalled", cause="retries"}'
+        values: 1x20
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
+        values: 1x20
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="2", namespace="default"}'
+        values: 0x20
+      - series: 'dwell_queue_status{job="dwell", cluster="holds", instance="1", namespace="default", queue="limited", status="late", cause="rate_limit"}'
+        values: 1x20
+      - series: 'dwell_queue_status{job="dwell", cluster="holds", instance="1", namespace="default", queue="paused", status="paused"}'
+        values: 1x20
+      - series: 'dwell_queue_status{job="dwell", cluster="holds", instance="2", namespace="default", queue="limited", status="stalled", cause="no_consumers"}'
+        values: 1x20
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellWorkStalled", alertstate="firing"}
+        eval_time: 1m
+        exp_samples: []
+      - expr: ALERTS{alertname="DwellWorkStalled", alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellWorkStalled", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="daily", severity="critical"}
+            value: 1
+          - labels: ALERTS{alertname="DwellWorkStalled", alertstate="firing", cluster="fires", job="dwell", namespace="unexported", queue="mail", severity="critical"}
+            value: 1
+
+  # Failed attempts that soon succeed do not trigger the alert.
+  - interval: 1m
+    input_series:
+      - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="default", queue="mail", status="failing", cause="failed_messages"}'
+        values: 1x20
+      - series: 'dwell_queue_status{job="dwell", cluster="holds", instance="1", namespace="default", queue="mail", status="failing", cause="failed_attempts"}'
+        values: 1x5 stale
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellWorkFailing", alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: ALERTS{alertname="DwellWorkFailing", alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellWorkFailing", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="mail", severity="warning"}
+            value: 1
+
+  # A single failed firing triggers the alert. Firings skipped by the misfire or overlap policy do not.
+  - interval: 1m
+    input_series:
+      - series: 'dwell_schedule_firings_total{job="dwell", cluster="fires", instance="1", outcome="unroutable"}'
+        values: 0x10 1x20
+      - series: 'dwell_schedules_forbidden{job="dwell", cluster="suspended", instance="1"}'
+        values: 0x10 1x20
+      - series: 'dwell_schedules_forbidden{job="dwell", cluster="holds", instance="1"}'
+        values: 0x30
+      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="stored"}'
+        values: 0+5x30
+      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="skipped"}'
+        values: 0+1x30
+      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="overlapped"}'
+        values: 0+1x30
+      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="duplicate"}'
+        values: 3x30
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellScheduleFailing", alertstate="firing"}
+        eval_time: 10m
+        exp_samples: []
+      - expr: ALERTS{alertname="DwellScheduleFailing", alertstate="firing"}
+        eval_time: 13m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellScheduleFailing", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
+            value: 1
+          - labels: ALERTS{alertname="DwellScheduleFailing", alertstate="firing", cluster="suspended", job="dwell", severity="warning"}
+            value: 1
+
+  # A queue that is only briefly full does not trigger the alert.
+  - interval: 1m
+    input_series:
+      - series: 'dwell_publish_messages_total{job="dwell", cluster="fires", instance="1", outcome="unroutable"}'
+        values: 0+1x20
+      - series: 'dwell_publish_messages_total{job="dwell", cluster="fires", instance="1", outcome="rejected"}'
+        values: 0+1x20
+      - series: 'dwell_publish_messages_total{job="dwell", cluster="holds", instance="1", outcome="rejected"}'
+        values: 0 1x20
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellMessagesNotStored", alertstate="firing"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: ALERTS{alertname="DwellMessagesNotStored", alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellMessagesNotStored", alertstate="firing", cluster="fires", job="dwell", outcome="rejected", severity="warning"}
+            value: 1
+          - labels: ALERTS{alertname="DwellMessagesNotStored", alertstate="firing", cluster="fires", job="dwell", outcome="unroutable", severity="warning"}
+            value: 1
+
   # Diverged replicas, stalled replicas and a stale catalog.
   - interval: 30s
     input_series:
@@ -830,417 +928,6 @@ tests:
           - labels: ALERTS{alertname="DwellProposalQueueFills", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
-  # A restarted node's counter is 100 lower until the node has replayed its log.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+3x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="2", namespace="default", queue="a"}'
-        values: 0+3x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 1000+0x40 900+0x5 1000+0x35
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="2", namespace="default", queue="a"}'
-        values: 1000+0x80
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing"}
-        eval_time: 16m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-
-  # Expiry is the purpose of a delay queue, even of one that has since been deleted. Its other dead letters are real, and
-  # so are those of a queue that only looked like one before its first consumer came.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
-        values: 1+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
-        values: 0+3x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
-        values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
-        values: 0+0x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
-        values: 0+0x80
-      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
-        values: 1+0x50 stale
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
-        values: 0+5x50 stale
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
-        values: 0+0x50 stale
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
-        values: 0+0x50 stale
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="deleted"}'
-        values: 0+0x50 stale
-      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
-        values: 1+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
-        values: 0+3x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
-        values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
-        values: 0+0x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="overflows"}'
-        values: 0+3x80
-      - series: 'dwell_queue_is_delay_queue{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
-        values: 1+0x10 0+0x70
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
-        values: 0+3x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
-        values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
-        values: 0+0x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="consumed"}'
-        values: 0+0x80
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing"}
-        eval_time: 16m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="overflows", severity="warning"}
-            value: 1
-          - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="consumed", severity="warning"}
-            value: 1
-
-  # A delay queue needs no consumers.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
-        values: 1+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay", state="ready"}'
-        values: 1200+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
-        values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay"}'
-        values: 0+0x140
-      - series: 'dwell_queue_status{job="dwell", cluster="holds", instance="1", namespace="default", queue="delay", status="healthy"}'
-        values: 1+0x140
-      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
-        values: 1+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended", state="ready"}'
-        values: 1200+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended"}'
-        values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended"}'
-        values: 0+0x140
-      - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="default", queue="unattended", status="late", cause="no_consumers"}'
-        values: 1+0x140
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing"}
-        eval_time: 32m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="unattended", severity="warning"}
-            value: 1
-
-  # Dead-lettering some messages must not hide that others are dropped. Expired messages count as dropped.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+2x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+1x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
-        values: 0+1x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
-        values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
-        values: 0+0x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
-        values: 0+0x80
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+2x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+1x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+2x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+1x80
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellMessagesDropped", alertstate="firing"}
-        eval_time: 16m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="b", severity="warning"}
-            value: 1
-
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x40 1+0x40
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 7+0x80
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellDeadLettersLost", alertstate="firing"}
-        eval_time: 16m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellDeadLettersLost", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-
-  # Dead letters that are routed within minutes do not trigger the alert, and retained ones do not count as dropped.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="retained"}'
-        values: 0+1x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+1x80
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="a", state="retained"}'
-        values: 0+0x56 3+0x10 0+0x12
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="x@delayed", state="retained"}'
-        values: 1+0x80
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellDelayedMessagesUnroutable", alertstate="firing"}
-        eval_time: 16m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellDelayedMessagesUnroutable", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="x@delayed", severity="warning"}
-            value: 1
-      - expr: ALERTS{alertname="DwellDeadLettersRetained", alertstate="firing"}
-        eval_time: 16m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellDeadLettersRetained", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-      - expr: ALERTS{alertname="DwellMessagesDropped"}
-        eval_time: 16m
-        exp_samples: []
-
-  # Old failures do not trigger the alert. Failed messages do not count as dropped, and do not hide an expiry.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="failed"}'
-        values: 0+1x80
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="a", state="failed"}'
-        values: 3+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+1x80
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x50 1+0x29
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x80
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellMessagesFailed", alertstate="firing"}
-        eval_time: 10m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellMessagesFailed", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-      - expr: ALERTS{alertname="DwellMessagesDropped"}
-        eval_time: 10m
-        exp_samples: []
-      - expr: ALERTS{alertname="DwellMessagesDropped", alertstate="firing"}
-        eval_time: 16m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-
-  # A queue that is only briefly full does not trigger the alert.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_refused_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+5x60
-      - series: 'dwell_queue_refused_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+0x5 9+0x55
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellQueueFull", alertstate="firing"}
-        eval_time: 4m45s
-        exp_samples: []
-      - expr: ALERTS{alertname="DwellQueueFull", alertstate="firing"}
-        eval_time: 11m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellQueueFull", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-
-  # The alert ignores small backlogs, queues with busy consumers, and queues that are polled with `Receive`.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
-        values: 1+0x140
-      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
-        values: 1+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="ready"}'
-        values: 2000+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 50+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="few", state="ready"}'
-        values: 500+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="few"}'
-        values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="few"}'
-        values: 50+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="consumed", state="ready"}'
-        values: 2000+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="consumed"}'
-        values: 2+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="consumed"}'
-        values: 50+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="received", state="ready"}'
-        values: 2000+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="received"}'
-        values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="received"}'
-        values: 50+7x140
-      # Consumers of a queue with the same name in another namespace, led by another node, must not count.
-      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="2", namespace="shop"}'
-        values: 1+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="2", namespace="shop", queue="a"}'
-        values: 2+0x140
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing"}
-        eval_time: 14m45s
-        exp_samples: []
-      - expr: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing"}
-        eval_time: 32m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-
-  - interval: 15s
-    input_series:
-      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
-        values: 1+0x280
-      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
-        values: 1+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="ready"}'
-        values: 20000+10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 3+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="shrinks", state="ready"}'
-        values: 90000-10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="shrinks"}'
-        values: 3+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="small", state="ready"}'
-        values: 100+10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="small"}'
-        values: 3+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="unattended", state="ready"}'
-        values: 20000+10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="unattended"}'
-        values: 0+0x280
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellBacklogGrows", alertstate="firing"}
-        eval_time: 29m45s
-        exp_samples: []
-      - expr: ALERTS{alertname="DwellBacklogGrows", alertstate="firing"}
-        eval_time: 65m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellBacklogGrows", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-
-  - interval: 15s
-    input_series:
-      - series: 'dwell_queue_returned_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+8x140
-      - series: 'dwell_queue_requeued_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+1x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
-        values: 0+10x140
-      - series: 'dwell_queue_returned_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+8x140
-      - series: 'dwell_queue_requeued_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
-        values: 0+100x140
-      - series: 'dwell_queue_returned_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
-        values: 0+8x140
-      - series: 'dwell_queue_requeued_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
-        values: 0+7x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
-        values: 0+10x140
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellRedeliveryRateHigh", alertstate="firing"}
-        eval_time: 14m45s
-        exp_samples: []
-      - expr: ALERTS{alertname="DwellRedeliveryRateHigh", alertstate="firing"}
-        eval_time: 32m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellRedeliveryRateHigh", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
-            value: 1
-
-  - interval: 15s
-    input_series:
-      - series: 'dwell_publish_messages_total{job="dwell", cluster="fires", instance="1", outcome="unroutable"}'
-        values: 0+2x60
-      - series: 'dwell_publish_messages_total{job="dwell", cluster="holds", instance="1", outcome="stored"}'
-        values: 0+500x60
-      - series: 'dwell_publish_messages_total{job="dwell", cluster="holds", instance="1", outcome="unroutable"}'
-        values: 3+0x60
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellUnroutable", alertstate="firing"}
-        eval_time: 4m45s
-        exp_samples: []
-      - expr: ALERTS{alertname="DwellUnroutable", alertstate="firing"}
-        eval_time: 11m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellUnroutable", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
-            value: 1
-
-  - interval: 15s
-    input_series:
-      - series: 'dwell_schedules_forbidden{job="dwell", cluster="fires", instance="1"}'
-        values: 1x120
-      - series: 'dwell_schedules_forbidden{job="dwell", cluster="holds", instance="1"}'
-        values: 1x40 0x80
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellScheduleForbidden", alertstate="firing"}
-        eval_time: 25m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellScheduleForbidden", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
-            value: 1
-
-  # A single failed firing triggers the alert. Firings skipped by the misfire or overlap policy do not.
-  - interval: 15s
-    input_series:
-      - series: 'dwell_schedule_firings_total{job="dwell", cluster="fires", instance="1", outcome="unroutable"}'
-        values: 0x40 1x80
-      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="stored"}'
-        values: 0+5x120
-      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="skipped"}'
-        values: 0+1x120
-      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="overlapped"}'
-        values: 0+1x120
-      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="duplicate"}'
-        values: 3+0x120
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellScheduleFiringsFail", alertstate="firing"}
-        eval_time: 10m
-        exp_samples: []
-      - expr: ALERTS{alertname="DwellScheduleFiringsFail", alertstate="firing"}
-        eval_time: 13m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellScheduleFiringsFail", alertstate="firing", cluster="fires", job="dwell", outcome="unroutable", severity="warning"}
-            value: 1
-
   # The promtool clock starts at 0, so the certificates expire after a week and ten minutes. One is renewed in time.
   - interval: 1m
     input_series:
@@ -1526,21 +1213,6 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: 'dwell_push_attempts_total{job="dwell", cluster="fires", instance="1", outcome="timeout"}'
-        values: 0+2x30
-      - series: 'dwell_push_attempts_total{job="dwell", cluster="holds", instance="1", outcome="timeout"}'
-        values: 0+2x30
-      - series: 'dwell_push_attempts_total{job="dwell", cluster="holds", instance="1", outcome="delivered"}'
-        values: 0+20x30
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellPushFails", alertstate="firing"}
-        eval_time: 30m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellPushFails", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
-            value: 1
-
-  - interval: 1m
-    input_series:
       - series: 'dwell_outbox_active{job="dwell-outbox", cluster="lags", instance="1"}'
         values: 1+0x10
       - series: 'dwell_outbox_lag_seconds{job="dwell-outbox", cluster="lags", instance="1"}'
@@ -1591,17 +1263,4 @@ tests:
           - labels: ALERTS{alertname="DwellOutboxRowsFailed", alertstate="firing", cluster="fires", job="dwell-outbox", severity="warning"}
             value: 1
           - labels: ALERTS{alertname="DwellOutboxRowsFailed", alertstate="firing", cluster="new", job="dwell-outbox", severity="warning"}
-            value: 1
-
-  - interval: 1m
-    input_series:
-      - series: 'dwell_push_queues_stopped{job="dwell", cluster="fires", instance="1"}'
-        values: 1+0x7 0 1 1
-      - series: 'dwell_push_queues_stopped{job="dwell", cluster="holds", instance="1"}'
-        values: 0+0x7 1 1 1
-    promql_expr_test:
-      - expr: ALERTS{alertname="DwellPushStopped", alertstate="firing"}
-        eval_time: 10m
-        exp_samples:
-          - labels: ALERTS{alertname="DwellPushStopped", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1

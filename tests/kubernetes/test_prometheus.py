@@ -86,13 +86,13 @@ def test_availability_alerts_fire_and_clear(release, namespace, prometheus):
 
 def test_queue_alerts_fire_and_clear(release, prometheus):
     release.install()
-    release.dwell("queue", "declare", "orders")
-    release.dwell("publish", "orders", "--body=order", "--count=1001")
-    (alert,) = prometheus.wait_firing("DwellQueueNoConsumers")
+    release.dwell("queue", "declare", "orders", "--stalled-after=1s")
+    release.dwell("publish", "orders", "--body=order")
+    (alert,) = prometheus.wait_firing("DwellWorkStalled")
     assert (alert["namespace"], alert["queue"]) == ("default", "orders")
 
-    release.dwell("publish", "orders", "--body=order", "--ttl=1ms")
-    prometheus.wait_firing("DwellMessagesDropped")
+    release.dwell("consume", "orders", "--count=1")
+    prometheus.wait_healthy("DwellWorkStalled")
 
-    release.dwell("consume", "orders", "--count=1001")
-    prometheus.wait_healthy("DwellQueueNoConsumers", "DwellMessagesDropped")
+    release.dwell("publish", "orders", "--body=order", "--ttl=1ms")
+    prometheus.wait_firing("DwellWorkFailing")

@@ -4,10 +4,72 @@
 # All nodes of a cluster must share the `job` label, and the `cluster` label if Prometheus monitors several clusters.
 # Only queries on `up` depend on the job names `dwell` and `dwell-outbox`, because nothing else identifies a process
 # that is down.
-#
-# Queue counters are replicated. After a restart, a node can report lower values until it has replayed its log, which
-# `increase` would treat as a counter reset. The rules therefore take the maximum across nodes first.
 groups:
+  - name: dwell-work
+    rules:
+      # The server decides what is too long, from each queue's `stalled_after`. Followers may lag, so they are ignored.
+      # The leader is not selected instead, because a node does not report its role in every namespace.
+      - alert: DwellWorkStalled
+        expr: |
+          max by (job, cluster, namespace, queue) (
+            dwell_queue_status{status="stalled"}
+            unless on (job, cluster, instance, namespace) dwell_namespace_is_leader == 0
+          )
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Due work in Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is not getting done
+          description: >-
+            A due message has waited, run or been retried for longer than the queue's `stalled_after` allows.
+          runbook_url: docs/operations/runbooks.md#dwellworkstalled
+
+      # One failed attempt can make a quiet queue failing for 5 minutes.
+      - alert: DwellWorkFailing
+        expr: |
+          max by (job, cluster, namespace, queue) (
+            dwell_queue_status{status="failing"}
+            unless on (job, cluster, instance, namespace) dwell_namespace_is_leader == 0
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Work in Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is failing
+          description: >-
+            The queue has failed, dead-lettered, dropped or unroutable messages, many of its attempts fail, or its push
+            or a schedule has stopped.
+          runbook_url: docs/operations/runbooks.md#dwellworkfailing
+
+      # Alert on a single failed firing, because a schedule may fire only once a day.
+      - alert: DwellScheduleFailing
+        expr: |
+          max by (job, cluster) (dwell_schedules_forbidden) > 0
+          or sum by (job, cluster) (
+            increase(dwell_schedule_firings_total{outcome=~"duplicate|unroutable|rejected"}[15m])
+          ) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A Dwell schedule is not publishing its messages
+          description: A schedule is suspended, or has fired without storing a message in the last 15 minutes.
+          runbook_url: docs/operations/runbooks.md#dwellschedulefailing
+
+      - alert: DwellMessagesNotStored
+        expr: |
+          sum by (job, cluster, outcome) (
+            increase(dwell_publish_messages_total{outcome=~"unroutable|rejected"}[5m])
+          ) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Messages published to Dwell match no queue, or a full one
+          description: >-
+            {{ $value | humanize }} messages published in the last five minutes were {{ $labels.outcome }}.
+          runbook_url: docs/operations/runbooks.md#dwellmessagesnotstored
+
   - name: dwell-recorded
     rules:
       - record: cluster:dwell_voters_healthy:count
@@ -21,51 +83,6 @@ groups:
       - record: cluster:dwell_release_lateness_seconds:p99
         expr: |
           histogram_quantile(0.99, sum by (job, cluster, le) (rate(dwell_release_lateness_seconds_bucket[5m])))
-      - record: queue:dwell_queue_delivered_total:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_delivered_total)
-      # A graceful requeue does not count as a failed attempt.
-      - record: queue:dwell_queue_attempts_failed:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_returned_total - dwell_queue_requeued_total)
-      # Subtract before aggregating, so that all terms come from one scrape and the result never decreases. Lost dead
-      # letters are counted separately.
-      - record: queue:dwell_queue_dropped:max
-        expr: |
-          max by (job, cluster, namespace, queue) (
-            dwell_queue_expired_total + dwell_queue_exhausted_total + dwell_queue_rejected_total + dwell_queue_overflowed_total
-            - dwell_queue_dead_lettered_total - dwell_queue_dead_letters_lost_total
-          )
-      - record: queue:dwell_queue_dead_letters_lost_total:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_letters_lost_total)
-      - record: queue:dwell_queue_dead_lettered_total:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_lettered_total)
-      - record: queue:dwell_queue_ended_unexpired:max
-        expr: |
-          max by (job, cluster, namespace, queue) (
-            dwell_queue_exhausted_total + dwell_queue_rejected_total + dwell_queue_overflowed_total
-          )
-      - record: queue:dwell_queue_is_delay_queue:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_is_delay_queue)
-      - record: queue:dwell_queue_retained:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_messages{state="retained"})
-      - record: queue:dwell_queue_failed:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_messages{state="failed"})
-      - record: queue:dwell_queue_failed_dropped_total:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_failed_dropped_total)
-      - record: queue:dwell_queue_expired_or_evicted:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_expired_total + dwell_queue_overflowed_total)
-      - record: queue:dwell_queue_refused_total:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_refused_total)
-      # Use the namespace leader's value, because followers may lag.
-      - record: queue:dwell_queue_ready:leader
-        expr: |
-          max by (job, cluster, namespace, queue) (
-            dwell_queue_messages{state="ready"} and on (job, cluster, instance, namespace) dwell_namespace_is_leader == 1
-          )
-      - record: queue:dwell_queue_consumers:leader
-        expr: |
-          max by (job, cluster, namespace, queue) (
-            dwell_queue_consumers and on (job, cluster, instance, namespace) dwell_namespace_is_leader == 1
-          )
 
   - name: dwell-nodes
     rules:
@@ -565,183 +582,6 @@ groups:
             to clients.
           runbook_url: docs/operations/runbooks.md#dwellproposalqueuefills
 
-  - name: dwell-queues
-    rules:
-      # In a delay queue, expiry does not count. Frameworks let such queues expire too, so use the last known value.
-      - alert: DwellDeadLettersRise
-        expr: |
-          increase(queue:dwell_queue_dead_lettered_total:max[15m]) > 100
-          unless (
-            last_over_time(queue:dwell_queue_is_delay_queue:max[15m]) == 1
-            unless increase(queue:dwell_queue_ended_unexpired:max[15m]) > 100
-          )
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is dead-lettering many messages
-          description: >-
-            {{ $value | humanize }} messages were dead-lettered in the last 15 minutes because of expiry, rejection,
-            exhaustion or overflow.
-          runbook_url: docs/operations/runbooks.md#dwelldeadlettersrise
-
-      - alert: DwellDeadLettersLost
-        expr: increase(queue:dwell_queue_dead_letters_lost_total:max[15m]) > 0
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is losing dead letters
-          description: >-
-            {{ $value | humanize }} dead letters were dropped in the last 15 minutes because their route matches no
-            queue or forms a cycle.
-          runbook_url: docs/operations/runbooks.md#dwelldeadletterslost
-
-      - alert: DwellDeadLettersRetained
-        expr: queue:dwell_queue_retained:max{queue!~".+@delayed"} > 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} retains messages that it cannot route
-          description: >-
-            {{ $value | humanize }} messages are retained because their route matches no queue or forms a cycle, or
-            because the queue's owner may not write to their destination.
-          runbook_url: docs/operations/runbooks.md#dwelldeadlettersretained
-
-      - alert: DwellDelayedMessagesUnroutable
-        expr: queue:dwell_queue_retained:max{queue=~".+@delayed"} > 0
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: Delayed messages in {{ $labels.namespace }}/{{ $labels.queue }} are due but match no queue
-          description: >-
-            {{ $value | humanize }} messages are retained until a binding of the delayed exchange matches them.
-          runbook_url: docs/operations/runbooks.md#dwelldelayedmessagesunroutable
-
-      - alert: DwellMessagesFailed
-        expr: |
-          queue:dwell_queue_failed:max > min_over_time(queue:dwell_queue_failed:max[15m])
-          or increase(queue:dwell_queue_failed_dropped_total:max[15m]) > 0
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has failed messages
-          description: >-
-            In the last 15 minutes, messages were rejected or ran out of attempts, or earlier failures were dropped
-            because of their age or size limit.
-          runbook_url: docs/operations/runbooks.md#dwellmessagesfailed
-
-      # A retained or failed message has died without being routed, which the counters cannot distinguish from a drop.
-      - alert: DwellMessagesDropped
-        expr: |
-          (
-            (increase(queue:dwell_queue_dropped:max[15m]) > 0 unless max_over_time(queue:dwell_queue_failed:max[20m]) > 0)
-            or (increase(queue:dwell_queue_expired_or_evicted:max[15m]) > 0 and increase(queue:dwell_queue_dropped:max[15m]) > 0)
-          ) unless max_over_time(queue:dwell_queue_retained:max[20m]) > 0
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is dropping messages
-          description: >-
-            {{ $value | humanize }} messages were dropped without dead-lettering in the last 15 minutes because of
-            expiry, rejection, exhaustion or overflow.
-          runbook_url: docs/operations/runbooks.md#dwellmessagesdropped
-
-      - alert: DwellQueueFull
-        expr: increase(queue:dwell_queue_refused_total:max[5m]) > 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is full
-          description: >-
-            {{ $value | humanize }} messages were rejected in the last five minutes because the queue is at its limit.
-          runbook_url: docs/operations/runbooks.md#dwellqueuefull
-
-      # Check deliveries too, because clients that poll with `Receive` do not count as consumers. Only a delay
-      # queue is healthy while it has ready messages.
-      - alert: DwellQueueNoConsumers
-        expr: |
-          queue:dwell_queue_ready:leader > 1000
-          and queue:dwell_queue_consumers:leader == 0
-          and increase(queue:dwell_queue_delivered_total:max[15m]) == 0
-          unless on (job, cluster, namespace, queue) (
-            dwell_queue_status{status="healthy"} and on (job, cluster, instance, namespace) dwell_namespace_is_leader == 1
-          )
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has no consumers
-          description: "{{ $value | humanize }} messages are ready, but none has been delivered for 15 minutes."
-          runbook_url: docs/operations/runbooks.md#dwellqueuenoconsumers
-
-      - alert: DwellBacklogGrows
-        expr: |
-          queue:dwell_queue_ready:leader > 10000
-          and delta(queue:dwell_queue_ready:leader[30m]) > 0
-          and queue:dwell_queue_consumers:leader > 0
-        for: 30m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has a growing backlog
-          description: >-
-            The backlog has grown to {{ $value | humanize }} ready messages over the last 30 minutes. Consumers are not
-            keeping up.
-          runbook_url: docs/operations/runbooks.md#dwellbackloggrows
-
-      - alert: DwellRedeliveryRateHigh
-        expr: |
-          increase(queue:dwell_queue_attempts_failed:max[15m]) > 100
-          and increase(queue:dwell_queue_attempts_failed:max[15m])
-          > 0.5 * increase(queue:dwell_queue_delivered_total:max[15m])
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has a high redelivery rate
-          description: "{{ $value | humanize }} deliveries failed in the last 15 minutes, more than half of the total."
-          runbook_url: docs/operations/runbooks.md#dwellredeliveryratehigh
-
-      - alert: DwellUnroutable
-        expr: sum by (job, cluster) (increase(dwell_publish_messages_total{outcome="unroutable"}[5m])) > 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell is receiving unroutable messages
-          description: >-
-            {{ $value | humanize }} messages published in the last five minutes matched no queue and were not stored.
-          runbook_url: docs/operations/runbooks.md#dwellunroutable
-
-      # Alert on a single failed firing, because a schedule may fire only once a day.
-      - alert: DwellScheduleFiringsFail
-        expr: |
-          sum by (job, cluster, outcome) (
-            increase(dwell_schedule_firings_total{outcome=~"duplicate|unroutable|rejected"}[15m])
-          ) > 0
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell schedules fired without storing a message
-          description: >-
-            {{ $value | humanize }} attempts in the last 15 minutes had the outcome {{ $labels.outcome }} and stored no
-            message.
-          runbook_url: docs/operations/runbooks.md#dwellschedulefiringsfail
-
-      - alert: DwellScheduleForbidden
-        expr: max by (job, cluster) (dwell_schedules_forbidden) > 0
-        for: 1m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell paused schedules automatically
-          description: >-
-            At least {{ $value }} schedules are paused because their owner was removed or lost write permission.
-          runbook_url: docs/operations/runbooks.md#dwellscheduleforbidden
-
   - name: dwell-data-protection
     rules:
       - alert: DwellArchiveLags
@@ -880,30 +720,6 @@ groups:
           summary: Dwell node {{ $labels.instance }} is losing trace spans
           description: "{{ $value | humanize }} spans did not reach the collector in the last 15 minutes."
           runbook_url: docs/operations/runbooks.md#dwelltraceslost
-
-      - alert: DwellPushFails
-        expr: |
-          sum by (job, cluster) (increase(dwell_push_attempts_total{outcome!="delivered"}[15m])) > 5
-          and sum by (job, cluster) (increase(dwell_push_attempts_total{outcome!="delivered"}[15m]))
-          > 0.25 * sum by (job, cluster) (increase(dwell_push_attempts_total[15m]))
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell's push requests are failing
-          description: "{{ $value | humanize }} attempts failed in the last 15 minutes, more than a quarter of the total."
-          runbook_url: docs/operations/runbooks.md#dwellpushfails
-
-      # A pusher that is being restarted does not count as stopped.
-      - alert: DwellPushStopped
-        expr: max by (job, cluster) (max_over_time(dwell_push_queues_stopped[2m])) > 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: Dwell has stopped pushing some queues
-          description: At least {{ $value }} queues have a push URL, but send no requests.
-          runbook_url: docs/operations/runbooks.md#dwellpushstopped
 
       # A relay that is down or cannot reach PostgreSQL does not know the lag. Only Dwell notices one that is no
       # longer scraped.

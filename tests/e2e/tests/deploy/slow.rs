@@ -1,5 +1,7 @@
 //! Compares the queries and the metrics reference with what a build with every feature exports.
 
+use std::time::Duration;
+
 use dwell_client::QueueSettings;
 use dwell_local_cluster::{free_ports, http_get};
 use dwell_test_support::certificates::{Authority, environment};
@@ -34,6 +36,20 @@ async fn scrape() -> Exported {
             delivery.ack().await.unwrap();
         }
     }
+
+    // A queue's status is a label, so each status that an alert selects needs a queue.
+    let stalled = QueueSettings::default().stalled_after(Duration::from_secs(1));
+    let failing = QueueSettings::default().message_ttl(Duration::from_millis(1));
+    for (status, settings) in [("stalled", stalled), ("failing", failing)] {
+        client.declare_queue(status, settings).await.unwrap();
+        raw.publish(vec![message(status, "unconsumed", None)]).await.unwrap();
+        until("the queue has its status", async || {
+            let (_, text) = cluster.node(leader).unwrap().http_get("/metrics").await.unwrap();
+            text.contains(&format!("status=\"{status}\""))
+        })
+        .await;
+    }
+
     let mut exported = Exported::default();
     for node in cluster.nodes() {
         let (code, text) = node.http_get("/metrics").await.unwrap();
