@@ -19,13 +19,13 @@ test("an engineer learns why each queue is late", async ({ page, cluster, broker
 
   await page.goto("/queues");
   await expect(page.locator("tbody tr")).toContainText([
+    /orders.*Stalled: retries/,
+    /archive.*Failing: dead letters/,
+    /charges.*Failing: abandoned messages.*1 in 5 min/,
     /emails.*Late: no consumers/,
     /exports.*Late: concurrency limit/,
-    /orders.*Late: blocked group/,
-    /reports.*Late: paused/,
     /videos.*Late: slow handlers/,
-    /charges.*Failing.*1 in 5 min/,
-    /archive.*Dead letters/,
+    /reports.*Paused/,
   ]);
   await page.setViewportSize({ width: 390, height: 844 });
   for (const name of ["Ready", "Lateness"]) {
@@ -37,7 +37,8 @@ test("an engineer learns why each queue is late", async ({ page, cluster, broker
   await expect(attention).toContainText(/The queue has no consumers.*The concurrency limit of 1 is reached/);
   await expect(ui.link("More late and failing queues")).toBeVisible();
   await ui.expectAccessible();
-  await attention.getByRole("link", { name: "videos" }).click();
+  await ui.link("More late and failing queues").click();
+  await ui.link("videos").click();
   await expect(ui.card("Consumers")).toContainText(/.+:\d+Busy2 of 2127\.0\.0\.1:\d+/);
   await expect(page.getByRole("figure")).toContainText([
     /Ready 3.*Leased 2/,
@@ -54,7 +55,16 @@ test("an engineer learns why each queue is late", async ({ page, cluster, broker
   await ui.link("Open the blocking message").click();
   await ui.act("Recall");
   await page.goto("/queues/orders");
-  await ui.expectText("Late: no consumers");
+  await expect(page.getByRole("alert")).toContainText("The queue has no consumers");
+});
+
+test("a schedule whose queue does not exist needs attention", async ({ page, broker, ui }) => {
+  await broker.createQueue("reports");
+  await broker.createSchedule("nightly", { cron: "0 3 * * *", message: { queue: "reports" } });
+  await broker.call("DELETE", "/queues/reports");
+
+  await page.goto("/");
+  await expect(ui.card("Needs attention")).toContainText(/Schedule nightly.*Cannot fire.*reports does not exist/);
 });
 
 test.describe("with three nodes", () => {

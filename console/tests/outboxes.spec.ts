@@ -16,6 +16,10 @@ test("the home page shows the unhealthy outboxes of any namespace", async ({ pag
   await reportUntil("2 rows are in `dwell.outbox_failed`", () =>
     expect(attention.getByRole("listitem")).toHaveText([row], { timeout: 1000 }),
   );
+  await reportUntil("2 rows are in `dwell.outbox_failed`", async () => {
+    await page.reload();
+    await expect(ui.link("Outbox problem")).toBeVisible({ timeout: 3000 });
+  });
   await ui.expectAccessible();
 
   await reportUntil("", () => expect(attention).toBeHidden({ timeout: 1000 }));

@@ -6,6 +6,7 @@ import { href, namespace } from "../lib/navigation";
 import { chosenZone, localZone, theme, toggleTheme, ZONES } from "../lib/preferences";
 import { HealthBadge } from "../pages/cluster/HealthBadge";
 import { IconButton, Select } from "../ui/controls";
+import { Badge } from "../ui/feedback";
 import { showToast } from "../ui/toast";
 
 const NAMESPACES_MAX = 1000;
@@ -27,11 +28,20 @@ async function logOut() {
 export function TopBar({ user, section }: { user?: string | null; section: string }) {
   const cluster = useResource(["cluster"], getCluster, { pollMs: SLOW_POLL_MS, backOff: false });
   const health = cluster.error ? "unavailable" : cluster.data?.health;
+  const { data } = useResource(["namespace-names"], () => listNamespaces({ page_size: NAMESPACES_MAX }), {
+    pollMs: SLOW_POLL_MS,
+  });
+  const namespaces = data?.namespaces ?? [];
   const isDark = theme.value === "dark";
   return (
     <header class="topbar row spread">
-      <NamespaceSwitcher section={section} />
+      <NamespaceSwitcher section={section} known={namespaces.map(({ name }) => name)} />
       <div class="row">
+        {namespaces.some(({ has_unhealthy_outbox }) => has_unhealthy_outbox) && (
+          <a href={href("/")}>
+            <Badge tone="danger">Outbox problem</Badge>
+          </a>
+        )}
         {health && !(health === "healthy" && isStale.value) && (
           <a href={href("/cluster")} title="Cluster health">
             <span class="muted">Cluster</span> <HealthBadge health={health} />
@@ -57,9 +67,8 @@ export function TopBar({ user, section }: { user?: string | null; section: strin
   );
 }
 
-function NamespaceSwitcher({ section }: { section: string }) {
-  const { data } = useResource(["namespace-names"], () => listNamespaces({ page_size: NAMESPACES_MAX }));
-  const names = new Set(data?.namespaces.map(({ name }) => name)).add(namespace);
+function NamespaceSwitcher({ section, known }: { section: string; known: string[] }) {
+  const names = new Set(known).add(namespace);
   function open(select: HTMLSelectElement) {
     location.assign(href(section, { namespace: select.value }));
     // The Back button can restore this document, which still shows the current namespace.

@@ -1,11 +1,13 @@
 import { listUnhealthyOutboxes, type UnhealthyOutbox } from "../../api/outboxes";
-import { POLL_MS, useResource } from "../../api/queries";
+import { POLL_MS, SLOW_POLL_MS, useResource } from "../../api/queries";
 import { listQueues } from "../../api/resources";
+import { listStoppedSchedules } from "../../api/schedules";
+import type { Queue, Schedule } from "../../api/schema";
 import { formatCount } from "../../lib/format";
-import { href, namespace, queueHref } from "../../lib/navigation";
+import { href, namespace, queueHref, scheduleHref } from "../../lib/navigation";
 import { Badge, ErrorNotice, ServerText } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
-import { lateness, QueueStatus } from "./summary";
+import { lateness, needsAttention, QueueStatus } from "./summary";
 
 const ROWS_MAX = 5;
 
@@ -24,15 +26,57 @@ function OutboxRow({ outbox }: { outbox: UnhealthyOutbox }) {
   );
 }
 
-/** The unhealthy outboxes of all namespaces, and the late and failing queues. Renders nothing if there are none. */
+function ScheduleRow({ schedule: { name, warnings } }: { schedule: Schedule }) {
+  return (
+    <li>
+      <div class="row">
+        <a href={scheduleHref(name)}>Schedule {name}</a>
+        <Badge tone="danger">Cannot fire</Badge>
+      </div>
+      <p class="muted small">
+        <ServerText text={warnings.join("; ")} />
+      </p>
+    </li>
+  );
+}
+
+function QueueRow({ queue }: { queue: Queue }) {
+  return (
+    <li>
+      <div class="row">
+        <a href={queueHref(queue.name)}>{queue.name}</a>
+        <QueueStatus queue={queue} />
+        {queue.health.status !== "failing" && queue.oldest_due_at && (
+          <span class="small">
+            {formatCount(queue.counts.ready)} ready, {lateness(queue)} late
+          </span>
+        )}
+      </div>
+      <p class="muted small">
+        <ServerText text={queue.health.explanation} />
+      </p>
+    </li>
+  );
+}
+
+/**
+ * The unhealthy outboxes of all namespaces, the schedules that cannot fire, and the queues whose work is not getting
+ * done, most harmful first. Renders nothing if there are none.
+ */
 export function Attention() {
   const query = { unhealthy_first: true, page_size: ROWS_MAX + 1 };
-  const { data, error } = useResource(["queues", query], () => listQueues(query), { pollMs: POLL_MS });
-  const queues = data?.queues.filter(({ health }) => health.status === "late" || health.status === "failing") ?? [];
+  const ranked = useResource(["queues", query], () => listQueues(query), { pollMs: POLL_MS });
   const relays = useResource(["outboxes"], () => listUnhealthyOutboxes(namespace, ROWS_MAX + 1), { pollMs: POLL_MS });
+  const stopped = useResource(["stopped-schedules"], () => listStoppedSchedules(ROWS_MAX + 1), {
+    pollMs: SLOW_POLL_MS,
+  });
+
+  const queues = ranked.data?.queues.filter(({ health }) => needsAttention(health)) ?? [];
   const outboxes = relays.data ?? [];
-  const loadError = (data ? null : error) ?? (relays.data ? null : relays.error);
-  if (queues.length === 0 && outboxes.length === 0 && !loadError) return null;
+  const schedules = stopped.data ?? [];
+  const loadError = [ranked, relays, stopped].find(({ data, error }) => !data && error)?.error;
+  if (queues.length + outboxes.length + schedules.length === 0 && !loadError) return null;
+
   const more = queues.length > ROWS_MAX && <a href={href("/queues")}>More late and failing queues</a>;
   return (
     <Card title="Needs attention" actions={more}>
@@ -48,21 +92,16 @@ export function Attention() {
             </p>
           </li>
         )}
-        {queues.slice(0, ROWS_MAX).map((queue) => (
-          <li key={queue.name}>
-            <div class="row">
-              <a href={queueHref(queue.name)}>{queue.name}</a>
-              <QueueStatus queue={queue} />
-              {queue.health.status === "late" && (
-                <span class="small">
-                  {formatCount(queue.counts.ready)} ready, {lateness(queue)} late
-                </span>
-              )}
-            </div>
-            <p class="muted small">
-              <ServerText text={queue.health.explanation} />
-            </p>
+        {schedules.slice(0, ROWS_MAX).map((schedule) => (
+          <ScheduleRow key={schedule.name} schedule={schedule} />
+        ))}
+        {schedules.length > ROWS_MAX && (
+          <li class="small">
+            <a href={href("/schedules")}>More schedules that cannot fire</a>
           </li>
+        )}
+        {queues.slice(0, ROWS_MAX).map((queue) => (
+          <QueueRow key={queue.name} queue={queue} />
         ))}
       </ul>
     </Card>

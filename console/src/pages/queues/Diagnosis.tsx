@@ -4,14 +4,16 @@ import { Notice, ServerText } from "../../ui/feedback";
 import { Permitted } from "../../ui/Permitted";
 import { notableCause, statusTone } from "./summary";
 
+const LEASE_CAUSES = ["concurrency_limit", "slow_handlers", "slow_endpoint", "still_running"];
+
 /** The server's explanation of a queue's status, with links to the messages that it concerns. */
 export function Diagnosis({ queue: { name, health, counts, totals, settings } }: { queue: Queue }) {
   const { status, cause, blocking_sequence } = health;
   if (status === "healthy" || (status === "waiting" && !notableCause(health))) return null;
   const messages = (state: string) => href("/messages", { queue: name, state });
   const deadLetterQueue = (!settings.dead_letter?.exchange && settings.dead_letter?.routing_key) || undefined;
-  const hasBusyLeases =
-    counts.leased > 0 && (cause === "concurrency_limit" || cause === "slow_handlers" || cause === "slow_endpoint");
+  const hasBusyLeases = counts.leased > 0 && LEASE_CAUSES.includes(cause ?? "");
+  const hasFailures = cause === "retries" || (status === "failing" && cause !== "dead_letters");
   return (
     <Notice tone={statusTone(health) ?? "info"}>
       <ServerText text={health.explanation} />
@@ -20,7 +22,7 @@ export function Diagnosis({ queue: { name, health, counts, totals, settings } }:
           {blocking_sequence && <a href={messageHref(name, blocking_sequence)}>Open the blocking message</a>}
           {hasBusyLeases && <a href={messages("leased")}>Show the leased messages</a>}
           {counts.failed > 0 && <a href={messages("failed")}>Show the failed jobs</a>}
-          {status === "failing" && counts.scheduled + counts.ready > 0 && (
+          {hasFailures && counts.scheduled + counts.ready > 0 && (
             <a href={href("/retrying", { queue: name })}>Show the retries</a>
           )}
           {status === "failing" && totals.dead_lettered > 0 && (

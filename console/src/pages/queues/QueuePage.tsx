@@ -122,6 +122,7 @@ function Settings({ queue }: { queue: Queue }) {
     "Failed size limit": failed?.bytes_max && formatBytes(failed.bytes_max),
     "Lease timeout": settings.lease_timeout,
     "Work timeout": settings.work_timeout,
+    "Stalled after": settings.stalled_after,
     "Default delay": settings.default_delay,
     "Message TTL": settings.message_ttl,
     "Idle TTL": settings.idle_ttl,

@@ -63,6 +63,7 @@ const RETRIES = {
   "backoff.jitter_percent": field("Jitter (percent)", "number", "0", { needs: "backoff.kind" }),
   work_timeout: field("Work timeout", "text", "No limit", { hint: "For streaming consumers." }),
   lease_timeout: field("Lease timeout", "text", "30s", { hint: "For polling consumers." }),
+  stalled_after: field("Stalled after", "text", "15m", { hint: "The time that a due message has to succeed." }),
 };
 
 const FAILURES = {

@@ -4,7 +4,18 @@ import { formatBytes, formatCount, humanize, plural } from "../../lib/format";
 import { formatDuration, toMs } from "../../lib/time";
 import { Badge } from "../../ui/feedback";
 
-const TONES = { late: "danger", failing: "danger", paused: "warning", waiting: undefined, healthy: "success" } as const;
+const TONES = {
+  stalled: "danger",
+  failing: "danger",
+  late: "warning",
+  paused: "warning",
+  waiting: undefined,
+  healthy: "success",
+} as const;
+
+/** Returns whether due work is not getting done, and nobody has asked for that. */
+export const needsAttention = ({ status }: QueueHealth) =>
+  status === "stalled" || status === "failing" || status === "late";
 
 export const statusTone = ({ status }: QueueHealth) => TONES[status ?? "waiting"];
 
@@ -15,7 +26,7 @@ export const notableCause = ({ status, cause }: QueueHealth) =>
 function statusLabel(health: QueueHealth): string {
   const cause = notableCause(health);
   if (cause === "awaiting_expiry" && health.status === "healthy") return "Healthy: delay queue";
-  if (cause && health.status === "late") return humanize(`late: ${cause}`);
+  if (cause && needsAttention(health)) return humanize(`${health.status}: ${cause}`);
   return humanize(cause && health.status === "waiting" ? cause : health.status);
 }
 
@@ -33,12 +44,11 @@ export function QueueStatus({ queue: { health, settings, warnings } }: { queue: 
 /** Returns the age of the oldest ready message. It does not tick between polls, because the message may be gone. */
 export function lateness({ oldest_due_at, health }: Queue) {
   if (!oldest_due_at || health.cause === "awaiting_expiry") return null;
-  return (
-    <span class={health.status === "late" ? "late" : "muted"}>{formatDuration(now.peek() - toMs(oldest_due_at))}</span>
-  );
+  const isLate = health.status === "late" || health.status === "stalled";
+  return <span class={isLate ? "late" : "muted"}>{formatDuration(now.peek() - toMs(oldest_due_at))}</span>;
 }
 
-/** Returns each count that can make a queue failing. */
+/** Returns the counts of failed attempts and messages. */
 export function failures({ counts, health }: Queue) {
   const lines = [
     health.recent_failures && `${formatCount(health.recent_failures)} in 5 min`,
