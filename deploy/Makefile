@@ -4,7 +4,7 @@ CHART = $(TOOLS_DIR)/chart/bin/python check/check.py
 
 test: setup-chart setup-alerts ## lint the chart, validate it against the Kubernetes schemas, and test the alerting rules
 	$(CHART) check
-	promtool check rules prometheus/dwell.rules.yaml
+	promtool check rules prometheus/dwell.rules.yaml prometheus/dwell-causes.rules.yaml
 	promtool test rules prometheus/dwell.rules.test.yaml
 
 manifests: setup-chart ## regenerate kubernetes/ from the chart

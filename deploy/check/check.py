@@ -357,6 +357,15 @@ def check_settings(findings):
         findings.expect(repr(found.get(key)) == repr(value), f"config.{key} is rendered as {found.get(key)!r}")
 
 
+def check_optional_rules(findings):
+    """Check that `causes` adds the optional rules to the default ones."""
+    found = documents(template("--set", "metrics.prometheusRule.enabled=true,metrics.prometheusRule.causes=true"))
+    (rule,) = [document for document in found if document["kind"] == "PrometheusRule"]
+    files = [DEPLOY / "prometheus" / name for name in ("dwell.rules.yaml", "dwell-causes.rules.yaml")]
+    groups = [group for file in files for group in yaml.safe_load(file.read_text())["groups"]]
+    findings.expect(rule["spec"] == {"groups": groups}, "`causes` does not add the optional rules")
+
+
 def check_rules(documents_of_case, findings, case):
     """Check that the PrometheusRule matches deploy/prometheus and passes promtool."""
     for document in documents_of_case:
@@ -609,6 +618,7 @@ def check():
     check_itself(findings, server)
     check_container(findings, server)
     check_refusals(findings)
+    check_optional_rules(findings)
     check_deterministic(findings)
     check_reapply(findings)
     check_settings(findings)

@@ -11,8 +11,6 @@ from support.commands import ROOT, wait_for
 from support.prometheus import Prometheus
 
 DASHBOARD = json.loads((ROOT / "deploy/grafana/dwell.json").read_text())
-# The surviving node may or may not have been the leader.
-NO_WORKING_LEADER = "DwellNoLeader|DwellLeaderIsolated"
 
 
 @pytest.fixture
@@ -57,22 +55,24 @@ def test_every_dashboard_query_returns_data(release, traffic, prometheus, record
 
 
 def test_availability_alerts_fire_and_clear(release, namespace, prometheus):
-    prometheus.wait_firing("DwellNotScraped")
+    prometheus.wait_firing("DwellUnavailable")
     release.install()
-    prometheus.wait_healthy("DwellNodeDown", "DwellPeerUnreachable")
+    prometheus.wait_healthy("DwellRedundancyLost")
 
     with release.pod_down("dwell-2"):
-        alerts = prometheus.wait_firing("DwellPeerUnreachable", "DwellNodeDown")
-        assert "dwell-2" in [alert["instance"] for alert in alerts]
+        wait_for(
+            "the alert to name the node",
+            lambda: "dwell-2" in [alert["instance"] for alert in prometheus.wait_firing("DwellRedundancyLost")],
+        )
         with release.pod_down("dwell-1"):
-            prometheus.wait_firing("DwellMajorityLost", NO_WORKING_LEADER)
+            prometheus.wait_firing("DwellUnavailable")
     release.wait_ready()
-    prometheus.wait_healthy("DwellNodeDown", "DwellPeerUnreachable", "DwellNodeNotReady")
+    prometheus.wait_healthy("DwellRedundancyLost")
 
     # Pods that cannot be recreated disappear from service discovery, so `up` does not report them.
     namespace.kubectl("create", "quota", "no-pods", "--hard=pods=0")
     wait_for("the quota", lambda: namespace.get("quota", "no-pods")["status"])
-    for remaining, alert in ((2, "DwellPeerUnreachable"), (1, NO_WORKING_LEADER)):
+    for remaining, alert in ((2, "DwellRedundancyLost"), (1, "DwellUnavailable")):
         namespace.kubectl("delete", "pod", f"dwell-{remaining}", "--grace-period=1")
         wait_for("the target to disappear", lambda remaining=remaining: len(prometheus.query("up")) == remaining)
         prometheus.wait_firing(alert)
@@ -80,7 +80,7 @@ def test_availability_alerts_fire_and_clear(release, namespace, prometheus):
     # Any change ends the controller's backoff.
     namespace.kubectl("annotate", "statefulset/dwell", "retry=now")
     release.wait_ready()
-    prometheus.wait_healthy("DwellNodeDown", "DwellPeerUnreachable", "DwellNodeNotReady")
+    prometheus.wait_healthy("DwellRedundancyLost")
     assert len(prometheus.query("count_over_time(up[1h])")) == 3, "replaced pods started new series"
 
 

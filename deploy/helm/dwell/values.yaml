@@ -299,6 +299,8 @@ metrics:
     labels: {}
   prometheusRule:
     enabled: false
+    # Adds the optional alerts on causes, such as slow disks and frequent elections.
+    causes: false
     labels: {}
 
 lifecycle:

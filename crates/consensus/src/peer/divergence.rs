@@ -47,7 +47,7 @@ impl fmt::Display for Divergence {
                  cannot show that it has committed entry {committed}"
             ),
         }?;
-        formatter.write_str(". No files were deleted; see docs/operations/runbooks.md#dwellreplicadiverged")
+        formatter.write_str(". No files were deleted; see docs/operations/runbooks.md#a-replica-has-diverged")
     }
 }
 

@@ -10,5 +10,10 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/dwell.rules.yaml" | fromYaml | toYaml | nindent 2 }}
+  {{- $groups := (.Files.Get "files/dwell.rules.yaml" | fromYaml).groups }}
+  {{- if .Values.metrics.prometheusRule.causes }}
+  {{- $groups = concat $groups (.Files.Get "files/dwell-causes.rules.yaml" | fromYaml).groups }}
+  {{- end }}
+  groups:
+    {{- toYaml $groups | nindent 4 }}
 {{- end }}

@@ -49,10 +49,10 @@ pub fn rules_tests() -> Vec<String> {
     read("deploy/prometheus/dwell.rules.test.yaml").split("\n  - interval: ").skip(1).map(str::to_owned).collect()
 }
 
-/// Parses the rules line by line. A full YAML parser is unnecessary, because the file uses only a simple subset of YAML
-/// and `promtool` validates its syntax.
+/// Parses the default and the optional rules line by line. A full YAML parser is unnecessary, because the files use only
+/// a simple subset of YAML and `promtool` validates their syntax.
 pub fn rules() -> Vec<Rule> {
-    let text = read("deploy/prometheus/dwell.rules.yaml");
+    let text = read("deploy/prometheus/dwell.rules.yaml") + &read("deploy/prometheus/dwell-causes.rules.yaml");
     let mut rules: Vec<Rule> = Vec::new();
     let mut lines = text.lines().filter(|line| !line.trim_start().starts_with('#')).peekable();
     while let Some(line) = lines.next() {

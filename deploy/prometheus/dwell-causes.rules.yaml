@@ -1,0 +1,1 @@
+../helm/dwell/files/dwell-causes.rules.yaml
