@@ -34,7 +34,7 @@ use crate::error::{Code, Failure};
 use crate::io::outbox::Outbox;
 use crate::io::shutdown::cleanup_cutoff;
 use crate::io::socket::{CHUNKS, Reader, read_protocol_header, write};
-use crate::metrics::{Dropped, GaugeGuard, Metrics};
+use crate::metrics::{Dropped, Metrics};
 
 /// The timeout for each handshake phase: sending the protocol header, authenticating and opening the connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -133,7 +133,6 @@ struct Login {
     exclusive: ExclusiveQueues,
     /// The open virtual host, or `None` for `/`.
     entered: Option<OpenVhost>,
-    _counted: GaugeGuard,
 }
 
 /// The state of a connection that has opened a virtual host other than `/`.
@@ -469,8 +468,7 @@ impl Session {
         }
         let Some(login) = &self.login else { return };
         let outbox = Outbox::new(0, self.connection.terms().frame_bytes_max, self.socket.clone());
-        let gauge = self.shared.metrics.blocked.clone();
-        self.blocked_notifier.spawn(blocked::notify(login.account.publisher.backpressure(), outbox, gauge));
+        self.blocked_notifier.spawn(blocked::notify(login.account.publisher.backpressure(), outbox));
     }
 
     /// Reserves space in the command queues for a message body of the given size, waiting if necessary.
@@ -496,8 +494,7 @@ impl Session {
                 self.labels.set_user(&account.user);
                 // Only other virtual hosts are opened through `enter`.
                 self.labels.set_namespace(DEFAULT_NAMESPACE);
-                let _counted = GaugeGuard::new(&self.shared.metrics.connections);
-                self.login = Some(Login { account, exclusive, entered: None, _counted });
+                self.login = Some(Login { account, exclusive, entered: None });
                 self.opened = Instant::now();
                 Ok(())
             }
@@ -550,12 +547,8 @@ impl Session {
         };
         let (sender, work) = mpsc::channel(COMMANDS);
         let outbox = Outbox::new(number, context.terms.frame_bytes_max, self.socket.clone());
-        let counted = GaugeGuard::new(&self.shared.metrics.channels);
         let channel = Box::new(Channel::new(context, outbox));
-        self.channel_tasks.spawn(async move {
-            let _counted = counted;
-            (number, channel.run(work).await)
-        });
+        self.channel_tasks.spawn(async move { (number, channel.run(work).await) });
         self.channels.insert(number, sender);
     }
 

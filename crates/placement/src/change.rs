@@ -20,18 +20,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// All reasons, from most to least urgent.
-    pub const ALL: [Reason; 7] = [
-        Self::Gone,
-        Self::TooFewReplicas,
-        Self::Draining,
-        Self::TooManyReplicas,
-        Self::Zones,
-        Self::Count,
-        Self::Bytes,
-    ];
-
-    /// Returns the name used in logs and metric labels.
+    /// Returns the name used in logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Gone => "gone",

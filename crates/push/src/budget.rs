@@ -60,10 +60,6 @@ impl Budget {
         self.pools.iter().map(Shares::used).sum()
     }
 
-    pub fn used_bytes(&self) -> usize {
-        self.deliveries.used_bytes() + self.uploads.used_bytes()
-    }
-
     pub fn for_queue(&self, namespace: &str, queue: &str) -> QueueBudget {
         QueueBudget { node: self.clone(), namespace: namespace.into(), queue: format!("{namespace}\0{queue}").into() }
     }

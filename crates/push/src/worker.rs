@@ -12,7 +12,7 @@ use dwell_client::{Client, ConsumeOptions, Delivery, Error, FailureReport};
 use dwell_pools::Payload;
 use http::{Request, StatusCode};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::body::Body;
@@ -124,7 +124,7 @@ impl Worker {
             routing_key: take(&mut delivery.routing_key),
             group: take(&mut delivery.group),
         };
-        let (omitted_bytes, started) = (delivery.omitted_bytes as usize, Instant::now());
+        let omitted_bytes = delivery.omitted_bytes as usize;
         // Connecting and loading take time, in which another request may have been answered with 429.
         let prepare = || async {
             let request = self.prepare(&attempt, omitted_bytes).await?;
@@ -137,7 +137,7 @@ impl Worker {
             result = self.http.send(&mut slot.connection, &mut may_be_running, prepare) => result,
             () = self.replaced.cancelled() => Err(Failure::Replaced),
         };
-        self.metrics.record(&result, started.elapsed());
+        self.metrics.record(&result);
         (delivery, slot, Outcome { result, may_be_running })
     }
 

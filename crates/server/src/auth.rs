@@ -123,7 +123,7 @@ impl Access {
     ) -> Access {
         let login_throttle = Arc::new(LoginThrottle::new(metrics.authentications.with_label_values(&["refused"])));
         tokio::spawn(LoginThrottle::sweep(Arc::downgrade(&login_throttle)));
-        let passwords = Passwords::new(login_throttle.clone(), metrics.verified.clone());
+        let passwords = Passwords::new(login_throttle.clone());
         let audit = AuditLog::start(metrics.audit_records.clone());
         let logins = LoginAudit::new(audit.clone());
         let directory = UserDirectory::new(login_lifetime_ms);

@@ -49,7 +49,7 @@ async fn maintain_namespaces(context: &HostingContext, config: &Config) {
             _ = async { catalogs.wait_for(|catalog| is_empty(catalog)).await.is_ok() } => {}
             () = maintenance::run(context) => {}
             () = move_scheduler::run(cluster_view, metrics, config.move_bytes_per_second) => {}
-            () = leader_balancer::run(cluster_view, replicas, metrics), if config.balance_leaders => {}
+            () = leader_balancer::run(cluster_view, replicas), if config.balance_leaders => {}
         }
         system.reports.publish(Report::default());
         metrics.hibernated.set(0);

@@ -9,7 +9,36 @@ mod slow;
 
 use std::collections::BTreeSet;
 
-use files::{alerts, dashboard, datasources, rules, rules_tests, runbooks};
+use files::{alerts, dashboard, datasources, metrics, queries, rules, rules_tests, runbooks};
+
+/// The metrics that no operator needs, but through which tests and benchmarks observe a node.
+const OBSERVED_BY_TESTS: [&str; 10] = [
+    "dwell_amqp_delivered_total",
+    "dwell_api_sessions",
+    "dwell_backup_last_duration_seconds",
+    "dwell_connections_fenced_total",
+    "dwell_node_messages",
+    "dwell_node_replicas",
+    "dwell_replicas_hibernated",
+    "dwell_restores_total",
+    "dwell_search_examined_total",
+    "dwell_searches_in_flight",
+];
+
+/// Metrics about individual queues are exempt, because applications build their own dashboards from them.
+#[test]
+fn each_metric_is_used_by_an_alert_the_dashboard_or_a_runbook() {
+    let mut texts = vec![runbooks()];
+    texts.extend(queries(&rules(), &dashboard()).into_iter().map(|query| query.expression));
+    let used: BTreeSet<&str> = texts.iter().flat_map(|text| promql::names(text)).collect();
+    let is_used = |name: &str| {
+        ["", "_bucket", "_count", "_sum"].iter().any(|suffix| used.contains(format!("{name}{suffix}").as_str()))
+    };
+
+    let mut unused = metrics();
+    unused.retain(|name| !is_used(name) && !name.starts_with("dwell_queue_"));
+    assert_eq!(unused, OBSERVED_BY_TESTS, "use a new metric, or remove it");
+}
 
 #[test]
 fn each_alert_has_a_runbook_and_positive_and_negative_tests() {

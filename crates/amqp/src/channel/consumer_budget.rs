@@ -1,9 +1,6 @@
 //! The limits that all consumers of a gateway share: memory for unacknowledged deliveries, and credit for bursts.
 
 use dwell_pools::{Share, Shares};
-use prometheus::IntGauge;
-
-use crate::metrics::GaugeGuard;
 
 /// The approximate memory needed to track an unacknowledged delivery. The message's content is not kept.
 const DELIVERY_BYTES: usize = 768;
@@ -23,7 +20,6 @@ type User = (String, String);
 #[derive(Debug, Clone)]
 pub struct ConsumerBudget {
     memory: Shares<User>,
-    used_bytes: IntGauge,
     burst_credit: Shares<User>,
 }
 
@@ -40,15 +36,14 @@ pub(super) struct UnackedMemory {
     pool: Shares<User>,
     user: User,
     blocks: Vec<Share<User>>,
-    metric: GaugeGuard,
     is_exhausted: bool,
 }
 
 impl ConsumerBudget {
-    /// Creates a budget with `bytes` of memory. The `used_bytes` gauge reports its usage.
-    pub fn new(bytes: usize, used_bytes: IntGauge) -> ConsumerBudget {
+    /// Creates a budget with `bytes` of memory.
+    pub fn new(bytes: usize) -> ConsumerBudget {
         let burst_credit = Shares::new(BURST_CREDIT_TOTAL);
-        ConsumerBudget { memory: Shares::new(bytes), used_bytes, burst_credit }
+        ConsumerBudget { memory: Shares::new(bytes), burst_credit }
     }
 
     /// Creates an empty reservation that counts toward the share of `user`.
@@ -57,7 +52,6 @@ impl ConsumerBudget {
             pool: self.memory.clone(),
             user: (namespace.to_owned(), user.to_owned()),
             blocks: Vec::new(),
-            metric: GaugeGuard::zero(&self.used_bytes),
             is_exhausted: false,
         }
     }
@@ -82,7 +76,6 @@ impl UnackedMemory {
         {
             self.blocks.push(block);
         }
-        self.metric.set(self.blocks.len() * BLOCK_BYTES);
         self.is_exhausted = self.blocks.len() < needed;
     }
 
@@ -97,7 +90,7 @@ mod tests {
     use super::*;
 
     fn budget(blocks: usize) -> ConsumerBudget {
-        ConsumerBudget::new(blocks * BLOCK_BYTES, IntGauge::new("bytes", "help").unwrap())
+        ConsumerBudget::new(blocks * BLOCK_BYTES)
     }
 
     #[test]

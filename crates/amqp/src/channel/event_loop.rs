@@ -101,7 +101,6 @@ impl Channel {
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.settlements.send_acks();
-            self.counted_bytes.set(self.unconfirmed_bytes);
             let consumers = &mut self.consumers;
             // If the client stops reading, pause deliveries but keep processing its commands.
             let (has_output, is_full) = (!self.outbox.is_empty(), self.outbox.is_full());

@@ -28,7 +28,6 @@ impl Channel {
             Ok((request, client)) => request.run(&client).await,
             Err(failure) => Outcome::Failed(failure),
         };
-        self.context.metrics.mutated(&outcome.name());
         let reply_to = properties.reply_to.and_then(|name| String::from_utf8(name.to_vec()).ok());
         let reply_to = reply_to.filter(|name| inbound::is_valid_name(name));
         if let Some(failure) = outcome.failure()

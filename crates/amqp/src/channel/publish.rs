@@ -26,7 +26,6 @@ impl Channel {
         mandatory: bool,
         mut content: Content,
     ) -> Result<(), Failure> {
-        self.context.metrics.published.inc();
         if let Some(transaction) = &mut self.transaction {
             transaction.reserve(&self.context.transaction_memory, &self.context.account, &content)?;
             // Copy the body to release its reservation in the memory pool for incoming messages. Otherwise, a later

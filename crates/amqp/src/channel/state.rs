@@ -23,7 +23,7 @@ use crate::codec::Reply;
 use crate::connection::Negotiated;
 use crate::error::Failure;
 use crate::io::outbox::{Disconnected, Outbox};
-use crate::metrics::{GaugeGuard, Metrics};
+use crate::metrics::Metrics;
 
 /// The maximum number of commands or consumer events to handle before flushing the output.
 pub(super) const BATCH_MAX: usize = 256;
@@ -89,9 +89,8 @@ pub struct Channel {
     /// The prefetch limit shared by all consumers on the channel.
     pub(super) limit: u32,
     pub(super) publications: PendingPublishes,
-    /// The total body size of all unconfirmed publishes. It is exported as a metric through `counted_bytes`.
+    /// The total body size of all unconfirmed publishes.
     pub(super) unconfirmed_bytes: usize,
-    pub(super) counted_bytes: GaugeGuard,
     pub(super) confirms: Option<Confirms>,
     pub(super) transaction: Option<Transaction>,
     /// The tag and queue name of the direct reply-to consumer.
@@ -140,7 +139,6 @@ impl Channel {
     pub fn new(context: ChannelContext, mut outbox: Outbox) -> Channel {
         outbox.write(&Reply::ChannelOpened);
         Channel {
-            counted_bytes: GaugeGuard::zero(&context.metrics.unconfirmed_bytes),
             unconfirmed_bytes: 0,
             flow: context.flow(),
             unacked_memory: context

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_client::{Client, Error, PublishMessage, Published};
 use dwell_pools::{Share, Shares};
-use prometheus::IntGauge;
 
 use super::confirms::PublishInfo;
 use super::settlements::Settlement;
@@ -13,7 +12,6 @@ use crate::auth::account::Account;
 use crate::codec::Properties;
 use crate::connection::Content;
 use crate::error::Failure;
-use crate::metrics::GaugeGuard;
 use crate::mutation::Operation;
 
 const MESSAGES_MAX: usize = 1000;
@@ -30,14 +28,12 @@ const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 pub struct TransactionMemory {
     /// The per-user memory quotas, keyed by namespace and user name.
     shares: Shares<(String, String)>,
-    used_bytes: IntGauge,
 }
 
 /// A memory reservation for one message, released on drop.
 #[derive(Debug)]
 pub(super) struct Reservation {
     _share: Share<(String, String)>,
-    _metric: GaugeGuard,
 }
 
 /// A recall or reschedule request, as the client published it.
@@ -61,9 +57,9 @@ pub(super) struct Transaction {
 }
 
 impl TransactionMemory {
-    /// Creates a pool with a capacity of `bytes`. The `used_bytes` gauge reports its usage.
-    pub fn new(bytes: usize, used_bytes: IntGauge) -> TransactionMemory {
-        TransactionMemory { shares: Shares::new(bytes), used_bytes }
+    /// Creates a pool with a capacity of `bytes`.
+    pub fn new(bytes: usize) -> TransactionMemory {
+        TransactionMemory { shares: Shares::new(bytes) }
     }
 }
 
@@ -111,9 +107,7 @@ impl Transaction {
                 memory.shares.capacity() >> 20
             )));
         };
-        let mut metric = GaugeGuard::zero(&memory.used_bytes);
-        metric.set(bytes);
-        self.reservations.push(Reservation { _share, _metric: metric });
+        self.reservations.push(Reservation { _share });
         Ok(())
     }
 }

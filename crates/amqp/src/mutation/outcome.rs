@@ -88,7 +88,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Returns the word that identifies the outcome in replies and metrics.
+    /// Returns the word that identifies the outcome in replies.
     pub fn name(&self) -> String {
         match self {
             Outcome::Completed(tally) => {

@@ -6,30 +6,23 @@
 
 use std::time::Duration;
 
-use prometheus::IntGauge;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::codec::Reply;
 use crate::io::outbox::Outbox;
-use crate::metrics::GaugeGuard;
 
 /// How long backpressure must last before it is reported to the client. Shorter periods are normal in a busy cluster.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Notifies the client whenever backpressure starts or stops. Runs until the publisher or the socket closes.
-pub async fn notify(
-    mut backpressure: watch::Receiver<Option<String>>,
-    mut outbox: Outbox,
-    blocked: IntGauge,
-) -> Option<()> {
+pub async fn notify(mut backpressure: watch::Receiver<Option<String>>, mut outbox: Outbox) -> Option<()> {
     loop {
         let reason = backpressure.wait_for(Option::is_some).await.ok()?.clone()?;
         if let Ok(changed) = timeout(DEBOUNCE, backpressure.changed()).await {
             changed.ok()?;
             continue;
         }
-        let _counted = GaugeGuard::new(&blocked);
         outbox.write(&Reply::Blocked { reason });
         outbox.flush().await.ok()?;
         backpressure.wait_for(Option::is_none).await.ok()?;

@@ -278,7 +278,7 @@ impl ClusterClock {
         let status = state.status(self.node_id, moment);
         state.log_changes(self.node_id, now, &status);
         drop(state);
-        self.metrics.export(&status, moment);
+        self.metrics.export(&status);
         if let Some((checkpoints, cluster_us)) = self.checkpoints.as_ref().zip(status.cluster_us) {
             checkpoints.write(moment.monotonic_us, cluster_us, status.settings);
         }

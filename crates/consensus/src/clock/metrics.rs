@@ -7,7 +7,6 @@ use dwell_metrics::RegistryExt;
 use parking_lot::Mutex;
 use prometheus::{Gauge, GaugeVec, Opts, Registry};
 
-use super::source::Moment;
 use super::status::{ClockMode, ClockStatus};
 use crate::types::NodeId;
 
@@ -15,9 +14,7 @@ use crate::types::NodeId;
 #[derive(Clone)]
 pub struct ClockMetrics {
     offset: GaugeVec,
-    uncertainty: GaugeVec,
     wrong: GaugeVec,
-    cluster_minus_wall: Gauge,
     error: Gauge,
     holdover: Gauge,
     slew: Gauge,
@@ -37,18 +34,10 @@ impl ClockMetrics {
                 "Offset of a node's wall clock from cluster time, in seconds, as measured by this node. Positive if \
                  the wall clock is ahead.",
             )?,
-            uncertainty: by_node(
-                "dwell_clock_uncertainty_seconds",
-                "Measurement uncertainty of a node's clock offset (`dwell_clock_offset_seconds`), in seconds.",
-            )?,
             wrong: by_node(
                 "dwell_clock_outlier",
                 "1 if a node's wall clock is not among the majority of clocks that agree, otherwise 0. Always 0 while \
                  no majority agrees.",
-            )?,
-            cluster_minus_wall: single(
-                "dwell_clock_cluster_minus_wall_seconds",
-                "Cluster time minus this node's wall clock time, in seconds.",
             )?,
             error: single(
                 "dwell_clock_error_seconds",
@@ -74,14 +63,14 @@ impl ClockMetrics {
         })
     }
 
-    pub(super) fn export(&self, status: &ClockStatus, moment: Moment) {
+    pub(super) fn export(&self, status: &ClockStatus) {
         // Remove metrics only for nodes that have no recent clock sample. Clearing all metrics, even briefly, would
         // reset the timers of pending Prometheus alerts.
         let heard: BTreeSet<NodeId> = status.nodes.iter().map(|node| node.node_id).collect();
         let mut shown = self.shown.lock();
         for gone in shown.difference(&heard) {
             let label = [&*gone.to_string()];
-            for gauges in [&self.offset, &self.uncertainty, &self.wrong] {
+            for gauges in [&self.offset, &self.wrong] {
                 // Removal fails only if the series was never exported.
                 let _ = gauges.remove_label_values(&label);
             }
@@ -90,12 +79,8 @@ impl ClockMetrics {
         for node in &status.nodes {
             let label = [&*node.node_id.to_string()];
             self.offset.with_label_values(&label).set(seconds(node.offset_us));
-            self.uncertainty.with_label_values(&label).set(seconds(node.uncertainty_us));
             let is_wrong = status.mode == ClockMode::Agreed && !node.agrees;
             self.wrong.with_label_values(&label).set(f64::from(is_wrong));
-        }
-        if let Some(cluster_us) = status.cluster_us {
-            self.cluster_minus_wall.set(seconds(cluster_us - moment.wall_us));
         }
         self.error.set(seconds(status.error_us.unwrap_or_default()));
         self.holdover.set(f64::from(status.mode != ClockMode::Agreed));
@@ -139,13 +124,12 @@ mod tests {
     fn a_clock_is_exported_until_its_samples_expire() {
         let registry = Registry::new();
         let metrics = ClockMetrics::register(&registry).unwrap();
-        let moment = Moment { wall_us: 0, monotonic_us: 0 };
-        metrics.export(&status(&[1, 2]), moment);
+        metrics.export(&status(&[1, 2]));
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for _ in 0..20_000 {
-                    metrics.export(&status(&[1, 2]), moment);
+                    metrics.export(&status(&[1, 2]));
                 }
                 is_over.store(true, Ordering::Relaxed);
             });
@@ -153,7 +137,7 @@ mod tests {
                 assert_eq!(wrong(&registry), 2);
             }
         });
-        metrics.export(&status(&[2]), moment);
+        metrics.export(&status(&[2]));
         assert_eq!(wrong(&registry), 1);
     }
 }

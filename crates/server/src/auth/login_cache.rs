@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use dwell_transport::PasswordDigest;
 use parking_lot::Mutex;
-use prometheus::IntGauge;
 use tokio::time::Instant;
 
 /// The maximum number of cached logins.
@@ -26,10 +25,9 @@ const GUESS_INTERVAL: Duration = Duration::from_secs(60);
 pub type LoginKey = (IpAddr, String);
 
 /// The passwords that were verified recently.
+#[derive(Default)]
 pub struct LoginCache {
     entries: Mutex<HashMap<LoginKey, Entry>>,
-    /// The number of entries.
-    count: IntGauge,
 }
 
 struct Entry {
@@ -57,11 +55,6 @@ impl Entry {
 }
 
 impl LoginCache {
-    /// Creates a cache that reports its size through the `count` gauge.
-    pub fn new(count: IntGauge) -> LoginCache {
-        LoginCache { entries: Mutex::default(), count }
-    }
-
     /// Returns whether the password is cached. After too many wrong passwords, returns `false` without comparing.
     pub fn guess(&self, key: &LoginKey, digest: &PasswordDigest) -> bool {
         let mut entries = self.entries.lock();
@@ -97,7 +90,6 @@ impl LoginCache {
             entries.clear();
         }
         entries.insert(key, Entry { digest, verified_at: now, used_at: now, guesses, first_guess_at });
-        self.count.set(i64::try_from(entries.len()).unwrap_or(i64::MAX));
     }
 }
 
@@ -112,7 +104,7 @@ mod tests {
     }
 
     fn cache() -> LoginCache {
-        let cache = LoginCache::new(IntGauge::new("verified", "Cached logins.").unwrap());
+        let cache = LoginCache::default();
         [1, 2].into_iter().for_each(|host| cache.insert(key(host), RIGHT));
         cache
     }

@@ -18,8 +18,6 @@ pub struct AccessMetrics {
     pub denied: IntCounter,
     /// Calls terminated because their login was revoked.
     pub ended: IntCounter,
-    /// The number of cached password verifications.
-    pub verified: IntGauge,
     /// The number of open console sessions.
     pub sessions: IntGauge,
 }
@@ -62,10 +60,6 @@ impl AccessMetrics {
                  certificate was no longer valid, or their console session ended.",
             )?,
             sessions: registry.gauge("dwell_api_sessions", "Open sessions of the web console in the whole cluster.")?,
-            verified: registry.gauge(
-                "dwell_verified_logins",
-                "Recently verified logins, cached so that their passwords are not hashed again. At most 10,000.",
-            )?,
         })
     }
 }

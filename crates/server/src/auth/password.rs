@@ -17,7 +17,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use dwell_transport::{PasswordDigest, Remote};
 use http::HeaderValue;
-use prometheus::IntGauge;
 use sha2::{Digest, Sha256};
 
 use super::directory::User;
@@ -136,9 +135,9 @@ struct Attempt {
 }
 
 impl Passwords {
-    /// Creates a verifier that records failures in `throttle`, and reports its cache size through the `count` gauge.
-    pub fn new(throttle: Arc<LoginThrottle>, count: IntGauge) -> Arc<Passwords> {
-        Arc::new(Passwords { secret: rand::random(), cache: LoginCache::new(count), throttle })
+    /// Creates a verifier that records failures in `throttle`.
+    pub fn new(throttle: Arc<LoginThrottle>) -> Arc<Passwords> {
+        Arc::new(Passwords { secret: rand::random(), cache: LoginCache::default(), throttle })
     }
 
     /// Verifies the password of `user`, whose name is `name`. Any outcome other than `true` counts as a failed login.
@@ -230,8 +229,7 @@ mod tests {
         let password_hash = hash_blocking(b"right").unwrap();
         let user = User { has_lapsed: false, record: UserRecord { password_hash, ..UserRecord::default() } };
         let refused = IntCounter::new("refused", "Failed logins.").unwrap();
-        let count = IntGauge::new("verified", "Cached logins.").unwrap();
-        let passwords = Passwords::new(Arc::new(LoginThrottle::new(refused.clone())), count);
+        let passwords = Passwords::new(Arc::new(LoginThrottle::new(refused.clone())));
         let connect = |host| Remote { address: Some(([10, 0, 0, host], 1).into()), ..Remote::default() };
         // Abandons the call unless it is answered at once.
         let try_once = |password: &str, remote: &Remote| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{Gauge, GaugeVec, IntCounter, IntCounterVec, Opts, Registry};
 use tokio::sync::Semaphore;
 
 /// The maximum number of concurrent backups per node. Backups are expensive, because each one reads all of a replica's
@@ -35,7 +35,6 @@ pub(super) struct BackupMetrics {
     outcomes: IntCounterVec,
     last_timestamp: GaugeVec,
     last_duration: Gauge,
-    last_bytes: IntGauge,
 }
 
 const COMPLETED: &str = "completed";
@@ -63,24 +62,21 @@ impl BackupMetrics {
             "dwell_backup_last_duration_seconds",
             "Duration of the last completed backup, including waiting for the client.",
         )?;
-        let last_bytes = IntGauge::new("dwell_backup_last_bytes", "Size of the last completed backup.")?;
         registry.register(Box::new(bytes.clone()))?;
         registry.register(Box::new(outcomes.clone()))?;
         registry.register(Box::new(last_timestamp.clone()))?;
         registry.register(Box::new(last_duration.clone()))?;
-        registry.register(Box::new(last_bytes.clone()))?;
         for outcome in [COMPLETED, FAILED] {
             outcomes.with_label_values(&[outcome]);
             last_timestamp.with_label_values(&[outcome]);
         }
-        Ok(BackupMetrics { bytes, outcomes, last_timestamp, last_duration, last_bytes })
+        Ok(BackupMetrics { bytes, outcomes, last_timestamp, last_duration })
     }
 
     /// Records a backup that was sent in full.
-    pub fn completed(&self, now_ms: u64, duration: Duration, bytes: u64) {
+    pub fn completed(&self, now_ms: u64, duration: Duration) {
         self.note(COMPLETED, now_ms);
         self.last_duration.set(duration.as_secs_f64());
-        self.last_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
     }
 
     /// Records a failed backup.

@@ -169,7 +169,6 @@ impl Dispatcher {
             while leadership.changed().await.is_ok() {
                 let mut attachments = dispatcher.attachments.lock();
                 attachments.drain().for_each(|(_, sink)| sink.ended.cancel());
-                dispatcher.metrics.consumers.set(0);
             }
         });
     }
@@ -253,7 +252,6 @@ impl Dispatcher {
     fn close(&self, attachment: u64, reason: CloseReason) {
         let mut attachments = self.attachments.lock();
         if let Some(sink) = attachments.remove(&attachment) {
-            self.metrics.consumers.set(attachments.len() as i64);
             sink.send(attachment, StreamEvent::Close(reason));
         }
     }
@@ -353,17 +351,13 @@ impl Subscription {
     /// Registers a consumer. Call this before proposing its attach command.
     pub fn add(&mut self, attachment: u64) {
         self.attachments.insert(attachment);
-        let mut attachments = self.dispatcher.attachments.lock();
-        attachments.insert(attachment, self.sink.clone());
-        self.dispatcher.metrics.consumers.set(attachments.len() as i64);
+        self.dispatcher.attachments.lock().insert(attachment, self.sink.clone());
     }
 
     /// Unregisters a consumer.
     pub fn remove(&mut self, attachment: u64) {
         self.attachments.remove(&attachment);
-        let mut attachments = self.dispatcher.attachments.lock();
-        attachments.remove(&attachment);
-        self.dispatcher.metrics.consumers.set(attachments.len() as i64);
+        self.dispatcher.attachments.lock().remove(&attachment);
     }
 
     /// Waits for events and buffers up to `limit` of them. Use [`Self::pop`] to read the buffered events.

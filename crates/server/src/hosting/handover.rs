@@ -17,7 +17,6 @@ use futures::StreamExt as _;
 use tokio::time::Instant;
 
 use super::context::HostingContext;
-use super::metrics::HostingMetrics;
 
 /// How often to check this node for handicaps.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -57,7 +56,7 @@ impl Debounce {
 
 /// Transfers leaderships until the future is dropped.
 pub(super) async fn run(context: &HostingContext) {
-    let HostingContext { cluster_view, catalog_sync, replicas, watermarks, metrics, .. } = context;
+    let HostingContext { cluster_view, catalog_sync, replicas, watermarks, .. } = context;
     let system = cluster_view.system();
     let election_timeout = Duration::from_millis(system.raft().config().election_timeout_max);
     let debounce = |timeouts: u32| Debounce { time: election_timeout * timeouts, last_clear: Instant::now() };
@@ -66,7 +65,6 @@ pub(super) async fn run(context: &HostingContext) {
     let (mut connections, mut room, mut catalog) = (debounce(2), debounce(2), debounce(10));
     loop {
         tokio::time::sleep(INTERVAL).await;
-        metrics.connected.set(system.reports.own().connected.len() as i64);
         let handicaps = Handicaps {
             lacks_connections: connections.has_lasted(system.reports.lacks_connections()),
             lacks_room: room.has_lasted(watermarks.is_disk_low()),
@@ -76,12 +74,12 @@ pub(super) async fn run(context: &HostingContext) {
             let mut led = replicas.groups();
             led.retain(|group| group.leadership.borrow().is_local);
             let transfers = futures::stream::iter(led);
-            transfers.for_each_concurrent(RUNNING_MAX, |group| hand_over(group, handicaps, metrics)).await;
+            transfers.for_each_concurrent(RUNNING_MAX, |group| hand_over(group, handicaps)).await;
         }
     }
 }
 
-async fn hand_over(group: Group, handicaps: Handicaps, metrics: &HostingMetrics) {
+async fn hand_over(group: Group, handicaps: Handicaps) {
     let (group_id, voters, heard) = (group.group_id, voters(&group), group.reports.subscribe().borrow().clone());
     // The leader of `default` has the newest catalog by definition.
     let handicaps = Handicaps { lacks_catalog: handicaps.lacks_catalog && !group.is_system(), ..handicaps };
@@ -102,7 +100,7 @@ async fn hand_over(group: Group, handicaps: Handicaps, metrics: &HostingMetrics)
         // A node that cannot be called never learns who its successor is, so the result of the transfer proves nothing.
         if !group.leadership.borrow().is_local {
             tracing::warn!(group_id, to, ?handicaps, "gave up leadership");
-            return metrics.handovers.inc();
+            return;
         }
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use dwell_placement::{Handover, next_handover};
 
 use super::handover::is_worse_connected;
-use super::metrics::HostingMetrics;
 use crate::broker::replicas::Replicas;
 use crate::namespaces::cluster_view::{ClusterView, placed};
 
@@ -17,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIME: Duration = Duration::from_millis(250);
 
 /// Balances leaders until the future is dropped.
-pub(super) async fn run(cluster_view: &ClusterView, replicas: &Replicas, metrics: &HostingMetrics) {
+pub(super) async fn run(cluster_view: &ClusterView, replicas: &Replicas) {
     let own_id = cluster_view.system().node_id;
     let mut pause = INTERVAL;
     // Raft groups whose leadership transfer failed. They are skipped until no other transfers remain.
@@ -38,10 +37,7 @@ pub(super) async fn run(cluster_view: &ClusterView, replicas: &Replicas, metrics
             continue;
         }
         match replica.resources.group.transfer().transfer_leader(Some(to), Some(own_id)).await {
-            Ok(_) => {
-                metrics.handovers.inc();
-                pause = REPORT_TIME;
-            }
+            Ok(_) => pause = REPORT_TIME,
             Err(error) => {
                 tracing::debug!(group_id, to, %error, "failed to transfer leadership");
                 failed.insert(group_id);

@@ -68,7 +68,6 @@ async fn step(cluster_view: &ClusterView, metrics: &HostingMetrics, move_bytes_p
     let place = PlaceNamespace { group_id: record.group_id, epoch: record.epoch, nodes: next.nodes.clone() };
     if commit(cluster_view, Command::PlaceNamespace(place)).await {
         let reason = next.reason.name();
-        metrics.moves.with_label_values(&[reason]).inc();
         tracing::info!(namespace = record.name, from = ?record.nodes, to = ?next.nodes, reason, "moving a namespace");
     }
     true

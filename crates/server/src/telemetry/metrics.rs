@@ -29,8 +29,6 @@ pub fn register_build(registry: &Registry, newest_format: u32) -> prometheus::Re
 pub struct DispatcherMetrics {
     /// The number of consume streams on this node.
     pub streams: IntGauge,
-    /// The number of consumers attached through consume streams.
-    pub consumers: IntGauge,
     /// The delay between a message's due time and the moment at which the leader makes it ready for delivery.
     pub release_lateness: Histogram,
     /// Per-queue histograms of how late messages become ready and how long they then wait for a consumer.
@@ -49,8 +47,6 @@ impl DispatcherMetrics {
     pub fn register(registry: &Registry) -> Result<DispatcherMetrics, prometheus::Error> {
         let help = "Open consume streams on this node. Forwarded streams are counted on the leader.";
         let streams = registry.gauge("dwell_consumer_streams", help)?;
-        let help = "Consumers attached through the consume streams that this node serves as the leader.";
-        let consumers = registry.gauge("dwell_stream_consumers", help)?;
         let help = "Time from a scheduled message's due time to its release, across all queues. Measured in cluster \
                     time on the leader.";
         let release_lateness =
@@ -64,7 +60,7 @@ impl DispatcherMetrics {
             "outcome",
             &FiringOutcome::ALL.map(FiringOutcome::name),
         )?;
-        Ok(DispatcherMetrics { streams, consumers, release_lateness, queue_latency: QueueLatency::default(), firings })
+        Ok(DispatcherMetrics { streams, release_lateness, queue_latency: QueueLatency::default(), firings })
     }
 }
 

@@ -44,6 +44,13 @@ pub fn runbooks() -> String {
     read("docs/operations/runbooks.md")
 }
 
+/// Returns the names in the metrics reference, which another test compares with what nodes export.
+pub fn metrics() -> Vec<String> {
+    let reference = read("docs/reference/metrics.md");
+    let names = reference.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    names.map(str::to_owned).collect()
+}
+
 /// Returns the text of each `promtool` test case.
 pub fn rules_tests() -> Vec<String> {
     read("deploy/prometheus/dwell.rules.test.yaml").split("\n  - interval: ").skip(1).map(str::to_owned).collect()

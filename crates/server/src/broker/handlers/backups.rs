@@ -95,7 +95,7 @@ impl BackupsHandler {
         let namespace = self.namespace.name();
         match sent {
             Ok(Sent { index, bytes }) => {
-                self.backups.metrics.completed(now_ms, duration, bytes);
+                self.backups.metrics.completed(now_ms, duration);
                 tracing::info!(namespace, index, bytes, ?duration, "backup sent");
             }
             Err(error) => {

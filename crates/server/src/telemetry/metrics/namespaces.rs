@@ -13,9 +13,6 @@ pub const NAMESPACES_MAX: usize = 100;
 pub struct ReplicaSample<'a> {
     pub namespace: &'a Namespace,
     pub is_leader: bool,
-    pub has_leader: bool,
-    /// The number of log entries that are committed but not yet applied.
-    pub unapplied: u64,
     /// The namespace's usage, or `None` if its state machine did not respond.
     pub usage: Option<Usage>,
     /// Whether the namespace is paused, or `None` if its state machine did not respond.
@@ -24,57 +21,51 @@ pub struct ReplicaSample<'a> {
     pub outboxes_absent: Option<u64>,
 }
 
-/// The names and help strings for a pair of gauges. One gauge reports a value per namespace, and the other reports the
-/// total for the node.
+/// A gauge that reports a value per namespace.
 struct NamespaceGauge {
+    /// The gauge's name and help text.
     each: (&'static str, &'static str),
-    all: (&'static str, &'static str),
+    /// The name and help text of the gauge that reports the total for the node, if there is one.
+    all: Option<(&'static str, &'static str)>,
     read: fn(&ReplicaSample<'_>) -> Option<u64>,
 }
 
-const GAUGES: [NamespaceGauge; 8] = [
+const GAUGES: [NamespaceGauge; 6] = [
     NamespaceGauge {
         each: ("dwell_namespace_is_leader", "1 if this node leads the namespace."),
-        all: ("dwell_node_leaders", "Namespaces that this node leads."),
-        read: |it| Some(it.is_leader.into()),
-    },
-    NamespaceGauge {
-        each: ("dwell_namespace_leaderless", "1 if this node's replica of the namespace has no known leader."),
-        all: ("dwell_node_leaderless", "Replicas on this node that have no known leader."),
-        read: |it| Some((!it.has_leader).into()),
+        all: None,
+        read: |replica| Some(replica.is_leader.into()),
     },
     NamespaceGauge {
         each: ("dwell_namespace_paused", "1 if the namespace has been restored and not yet resumed."),
-        all: ("dwell_node_paused", "Replicas on this node whose namespace has been restored and not yet resumed."),
-        read: |it| it.is_paused.map(u64::from),
+        all: Some((
+            "dwell_node_paused",
+            "Replicas on this node whose namespace has been restored and not yet resumed.",
+        )),
+        read: |replica| replica.is_paused.map(u64::from),
     },
     NamespaceGauge {
         each: ("dwell_namespace_outboxes_absent", "Outboxes of the namespace whose relays have stopped reporting."),
-        all: (
+        all: Some((
             "dwell_node_outboxes_absent",
             "Outboxes in all replicas on this node whose relays have stopped reporting.",
-        ),
-        read: |it| it.outboxes_absent,
-    },
-    NamespaceGauge {
-        each: ("dwell_namespace_unapplied_entries", "Committed log entries that this node's replica has not applied."),
-        all: ("dwell_node_unapplied_entries", "Committed log entries that this node's replicas have not applied."),
-        read: |it| Some(it.unapplied),
+        )),
+        read: |replica| replica.outboxes_absent,
     },
     NamespaceGauge {
         each: ("dwell_namespace_queues", "Queues in the namespace, as counted toward its quota."),
-        all: ("dwell_node_queues", "Queues in all replicas on this node."),
-        read: |it| Some(it.usage?.queues),
+        all: None,
+        read: |replica| Some(replica.usage?.queues),
     },
     NamespaceGauge {
         each: ("dwell_namespace_messages", "Messages in the namespace, as counted toward its quota."),
-        all: ("dwell_node_messages", "Messages in all replicas on this node."),
-        read: |it| Some(it.usage?.messages),
+        all: Some(("dwell_node_messages", "Messages in all replicas on this node.")),
+        read: |replica| Some(replica.usage?.messages),
     },
     NamespaceGauge {
         each: ("dwell_namespace_bytes", "Total size of the namespace's messages, as counted toward its quota."),
-        all: ("dwell_node_bytes", "Total size of the messages in all replicas on this node."),
-        read: |it| Some(it.usage?.bytes),
+        all: None,
+        read: |replica| Some(replica.usage?.bytes),
     },
 ];
 
@@ -84,7 +75,9 @@ pub fn record_namespaces(replicas: &[ReplicaSample<'_>], scrape: &Registry) -> p
     let help = "Namespace replicas on this node, including `default`.";
     scrape.constant("dwell_node_replicas", help, replicas.len() as u64)?;
     for NamespaceGauge { each: (name, help), all, read } in GAUGES {
-        scrape.constant(all.0, all.1, replicas.iter().filter_map(read).sum())?;
+        if let Some((name, help)) = all {
+            scrape.constant(name, help, replicas.iter().filter_map(read).sum())?;
+        }
         let gauge = scrape.add(GaugeVec::new(Opts::new(name, help), &["namespace"])?)?;
         for (replica, value) in named().filter_map(|replica| Some((replica, read(replica)?))) {
             gauge.with_label_values(&[replica.namespace.name()]).set(value as f64);
@@ -115,8 +108,6 @@ mod tests {
         let replicas = namespaces.iter().zip(0..).map(|(namespace, number)| ReplicaSample {
             namespace,
             is_leader: number % 4 == 0,
-            has_leader: true,
-            unapplied: 0,
             is_paused: Some(number == 999),
             outboxes_absent: Some(0),
             usage: (number != 1).then_some(Usage { queues: 1, messages: 2, bytes: 3 }),
@@ -129,7 +120,6 @@ mod tests {
         assert_eq!(lines("dwell_namespace_messages{"), 99, "an unresponsive replica must not be reported as empty");
         for line in [
             "dwell_node_replicas 1000",
-            "dwell_node_leaders 250",
             "dwell_node_paused 1",
             "dwell_node_messages 1998",
             r#"dwell_namespace_quota{namespace="n99",quota="messages"} 9"#,

@@ -107,10 +107,6 @@ struct Summary {
     outboxes_absent: u64,
     schedules_pending: usize,
     schedules_forbidden: usize,
-    durable_producers: usize,
-    queues_pending_dispatch: usize,
-    garbage_entries: usize,
-    is_applying_policies: bool,
 }
 
 impl Summary {
@@ -121,10 +117,6 @@ impl Summary {
             outboxes_absent: machine.outboxes().filter(|outbox| outbox.is_absent()).count() as u64,
             schedules_pending: machine.schedules_pending(),
             schedules_forbidden: machine.schedules_forbidden(),
-            durable_producers: machine.durable_producer_ids().len(),
-            queues_pending_dispatch: machine.queues_pending_dispatch(),
-            garbage_entries: machine.garbage_entries(),
-            is_applying_policies: machine.is_applying_policies(),
         });
         read.await
     }
@@ -135,8 +127,6 @@ fn sample<'a>(replica: &'a Replica, summary: Option<&Summary>) -> ReplicaSample<
     ReplicaSample {
         namespace: &replica.namespace,
         is_leader: status.leader_id == Some(replica.group.node_id),
-        has_leader: status.leader_id.is_some(),
-        unapplied: status.committed_index.saturating_sub(status.applied_index),
         usage: summary.map(|summary| summary.usage),
         is_paused: summary.map(|summary| summary.is_paused),
         outboxes_absent: summary.map(|summary| summary.outboxes_absent),
@@ -257,8 +247,7 @@ fn record_raft(group: &Group, scrape: &Registry) -> prometheus::Result<()> {
     record_gauges(&gauges, scrape)
 }
 
-/// Records the sums over all state machines. Most measure pending background work, which is done incrementally to
-/// avoid delaying other commands.
+/// Records the sums over all state machines.
 fn record_sums(summaries: &[Option<Summary>], scrape: &Registry) -> prometheus::Result<()> {
     let sum = |of: fn(&Summary) -> usize| summaries.iter().flatten().map(of).sum::<usize>() as u64;
     let gauges = [
@@ -273,27 +262,6 @@ fn record_sums(summaries: &[Option<Summary>], scrape: &Registry) -> prometheus::
             "Schedules that are suspended, because their owner was removed or lost access. Each counts until the \
              access returns, or a user redeclares, pauses or deletes it.",
             sum(|it| it.schedules_forbidden),
-        ),
-        (
-            "dwell_queues_pending_dispatch",
-            "Queues with more ready messages and consumer credit than one log entry can dispatch. Later entries \
-             dispatch the rest.",
-            sum(|it| it.queues_pending_dispatch),
-        ),
-        (
-            "dwell_garbage_entries",
-            "Deletions that wait for the sweep after a burst of delayed messages. An acknowledged or forwarded message has two.",
-            sum(|it| it.garbage_entries),
-        ),
-        (
-            "dwell_policy_changes_pending",
-            "Namespaces in which the latest policy change has not reached all queues and exchanges yet.",
-            sum(|it| usize::from(it.is_applying_policies)),
-        ),
-        (
-            "dwell_durable_producers",
-            "Producers with a stored position. They count toward their namespace's limit until they are deleted.",
-            sum(|it| it.durable_producers),
         ),
     ];
     record_gauges(&gauges, scrape)
