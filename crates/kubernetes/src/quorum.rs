@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dwell_client::{Client, DEFAULT_NAMESPACE, Error, Member, Namespace};
+use dwell_server::is_majority;
 
 /// The maximum number of namespaces that an error names.
 const NAMES_MAX: usize = 10;
@@ -100,7 +101,7 @@ fn voter_sets(namespace: &Namespace) -> [NodeIds; 2] {
 }
 
 fn has_majority(voters: &NodeIds, available: &NodeIds) -> bool {
-    voters.intersection(available).count() * 2 > voters.len()
+    is_majority(voters.intersection(available).count(), voters.len())
 }
 
 fn list(names: Vec<&str>) -> Option<String> {

@@ -62,6 +62,7 @@ pub use config::{
     Problem, check_local_path, example, is_secure_url,
 };
 pub use forced_scale_down::ForcedScaleDown;
+pub use namespaces::majority::is_majority;
 pub use node::Node;
 pub use node::cluster_id_file::check_bootstrap;
 pub use node::environment::{Environment, Extensions};

@@ -17,6 +17,7 @@ use futures::StreamExt as _;
 use tokio::time::Instant;
 
 use super::context::HostingContext;
+use crate::namespaces::majority::is_majority;
 
 /// How often to check this node for handicaps.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -86,7 +87,7 @@ async fn hand_over(group: Group, handicaps: Handicaps) {
     let fitness = |node_id: NodeId| {
         let coverage = group.reports.coverage(node_id, &voters);
         Fitness {
-            covers_majority: coverage * 2 > voters.len(),
+            covers_majority: is_majority(coverage, voters.len()),
             has_room: group.announcements.get(node_id).is_some_and(|announced| announced.exhausted.is_none()),
             coverage,
             has_catalog: heard.get(&node_id).is_some_and(|report| !report.is_ineligible),

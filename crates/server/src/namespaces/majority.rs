@@ -14,12 +14,22 @@ const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of namespaces that a log entry names.
 const NAMES_MAX: usize = 10;
 
+/// Returns whether `count` of a Raft group's `voters` are enough to elect a leader and to commit.
+pub fn is_majority(count: usize, voters: usize) -> bool {
+    count * 2 > voters
+}
+
+/// Returns the voters of a namespace before its current replica move, or its only set of voters if it is not moving.
+pub fn voters_before_move(record: &NamespaceRecord) -> Vec<NodeId> {
+    let staying = record.nodes.iter().filter(|node_id| !record.joining.contains(node_id));
+    staying.chain(&record.leaving).copied().collect()
+}
+
 /// Returns whether a namespace would still have a quorum if only the nodes that match the `stays` predicate remained.
 /// While replicas are being moved, either the old or the new voter set may be in effect, so both sets need a majority.
 pub fn keeps_majority(record: &NamespaceRecord, stays: impl Fn(&NodeId) -> bool) -> bool {
-    let before = record.nodes.iter().filter(|node_id| !record.joining.contains(node_id)).chain(&record.leaving);
-    let is_enough = |voters: Vec<&NodeId>| voters.iter().filter(|voter| stays(voter)).count() * 2 > voters.len();
-    is_enough(before.collect()) && is_enough(record.nodes.iter().collect())
+    let is_enough = |voters: &[NodeId]| is_majority(voters.iter().filter(|voter| stays(voter)).count(), voters.len());
+    is_enough(&voters_before_move(record)) && is_enough(&record.nodes)
 }
 
 /// The voting members that this node can and cannot reach at one point in time.
@@ -41,7 +51,7 @@ impl Reachability {
             Some(record) if !keeps_majority(record, |node_id| self.up.contains(node_id)) => {
                 record.nodes.iter().chain(&record.leaving).copied().filter(|it| !self.up.contains(it)).collect()
             }
-            None if self.up.len() <= self.down.len() => self.down.clone(),
+            None if !is_majority(self.up.len(), self.up.len() + self.down.len()) => self.down.clone(),
             _ => BTreeSet::new(),
         }
     }
