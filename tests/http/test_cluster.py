@@ -50,7 +50,7 @@ def test_health_and_errors_as_nodes_fail(cluster):
 
     cluster[first].kill()
     status = status_when(survivor, "degraded")
-    assert f"node {first} is unreachable" in status["warnings"]
+    assert any(warning.startswith(f"node {first} is unreachable") for warning in status["warnings"])
     assert {node["id"]: node["reachable"] for node in status["nodes"]}[first] is False
 
     cluster[second].kill()

@@ -93,7 +93,7 @@ pub use dwell_proto::v1::PushSettings;
 pub use dwell_proto::v1::RestorePoint;
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, ArchiveStatus, AuthMethods, BackupBegin, BrowseMessagesResponse as BrowsePage,
-    ClockStatus, ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DegradedNamespace,
+    ClockStatus, ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason,
     DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, EndSessionsResponse as SessionsEnded,
     Exchange, ExchangeKind, ExclusiveOwner, Firing, FiringOutcome, ForecastResponse as Forecast,
     GetClusterStatusResponse as ClusterStatus, GetPlacementResponse as Placement,
@@ -107,6 +107,7 @@ pub use dwell_proto::v1::{
 };
 pub use dwell_proto::v1::{CalendarUnit, GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
 pub use dwell_proto::v1::{ClientConnection, ClientProtocol};
+pub use dwell_proto::v1::{ClusterHealth, NamespaceAtRisk, cluster_health};
 pub use dwell_proto::v1::{
     ConflictAction, ConflictOutcome, ConflictResult, Disposition, FailedSettings, GetHistoryResponse as History,
     HistoryEvent, HistoryEventKind, HistorySettings, RateLimit as DeclaredRateLimit,

@@ -3,5 +3,6 @@
 
 mod failure;
 mod push_settings;
+mod verdict;
 
 tonic::include_proto!("dwell.v1");

@@ -12,6 +12,7 @@
 //! | `forced_scale_down` | recognizing members whose Kubernetes pods are gone |
 //! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
 //! | `archive` | continuous upload of the log to object storage |
+//! | `cluster_health` | the verdict on the cluster's health |
 //! | `queue_health` | samples of queue statistics, and the status of queues |
 //! | `telemetry` | metrics, traces and the list of open connections |
 //! | `audit` | the audit log |
@@ -35,6 +36,7 @@ mod admission;
 mod forced_scale_down;
 mod namespaces;
 mod archive;
+mod cluster_health;
 mod queue_health;
 mod telemetry;
 mod audit;

@@ -50,6 +50,7 @@ use crate::broker::replicas::Replicas;
 use crate::broker::resources::Resources;
 use crate::broker::storage_limits;
 use crate::broker::validate::Limits;
+use crate::cluster_health::HealthMonitor;
 use crate::config::Config;
 use crate::grpc::scaler::Scaler;
 use crate::grpc::service::{GrpcService, Port};
@@ -163,6 +164,9 @@ impl Node {
         let archived = replicas.clone();
         let find_replica = Box::new(move |group_id| Some(archived.get(group_id)?.resources.group.clone()));
         let archiver = Archiver::start(&config, &cluster_view, &catalog_sync, find_replica, &registry)?;
+        let health_monitor = HealthMonitor::new(cluster_view.clone(), announcer.clone(), &registry)?;
+        let reported = replicas.clone();
+        group.spawn(health_monitor.clone().run(move || reported.groups(), replica_health.clone(), archiver.clone()));
         let traces = Traces::start(&config, &registry)?;
         let restorer = Restorer::start(
             cluster_view.clone(),
@@ -193,6 +197,7 @@ impl Node {
             cluster_view,
             catalog_sync,
             replica_health,
+            health_monitor,
             archiver,
             restorer,
             eraser: Eraser::new(Duration::from_millis(config.erasure_interval_ms), &storage.resources, &registry)?,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::raft::leadership::Leadership;
 use crate::types::{GroupId, NodeAddress, NodeId};
-pub use dwell_proto::peer::{Lead, Report};
+pub use dwell_proto::peer::{Lead, Problems, ReplicaFault, Report};
 
 /// The latest report from each reachable peer.
 pub type PeerReports = BTreeMap<NodeId, Arc<Report>>;
@@ -62,9 +62,19 @@ impl Reports {
         }))
     }
 
-    /// Replaces this node's report, except for its connections. `report.leads` must be sorted by group ID.
+    /// Replaces this node's report, except for its connections and problems. `report.leads` must be sorted by group ID.
     pub fn publish(&self, report: Report) {
-        self.replace_own(|own| Report { reachable: own.reachable.clone(), connected: own.connected.clone(), ..report });
+        self.replace_own(|own| Report {
+            reachable: own.reachable.clone(),
+            connected: own.connected.clone(),
+            problems: own.problems.clone(),
+            ..report
+        });
+    }
+
+    /// Replaces the problems in this node's report.
+    pub fn publish_problems(&self, problems: Problems) {
+        self.replace_own(|own| Report { problems: Some(problems), ..own.clone() });
     }
 
     fn replace_own(&self, next: impl FnOnce(&Report) -> Report) {

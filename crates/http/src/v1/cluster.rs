@@ -1,7 +1,7 @@
 //! The health of the cluster and its nodes.
 
 use dwell_proto::v1;
-use dwell_proto::v1::clock_status::Mode;
+use dwell_proto::v1::cluster_health::Verdict;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -77,33 +77,28 @@ struct NodeStorage {
 async fn get_cluster(caller: Caller) -> Result<Json<Cluster>> {
     let own = caller.call(v1::GetClusterStatusRequest {}).await?;
     let reports = member_reports(&caller, &own).await;
-    let (mut nodes, mut warnings) = (Vec::new(), Vec::new());
+    let is_administrator = caller.account.is_administrator();
+    let mut assessed = own.health.clone().unwrap_or_default();
+    let mut nodes = Vec::new();
     for (member, report) in own.members.iter().zip(&reports) {
-        let is_administrator = caller.account.is_administrator();
         nodes.push(describe_node(&own, member, report.as_ref(), is_administrator));
-        warnings.extend(warning(report.as_ref(), is_administrator).map(|it| format!("node {} {it}", member.node_id)));
-    }
-    let clock = own.clock.unwrap_or_default();
-    if clock.mode() == Mode::Holdover {
-        warnings.push("no majority of the nodes' clocks agrees on the time".to_owned());
-    }
-    let voters = || nodes.iter().filter(|node| node.voter);
-    let has_majority = 2 * voters().filter(|node| node.reachable).count() > voters().count();
-    let leader_id = own.leader_id.filter(|id| has_majority && voters().any(|node| node.id == *id && node.reachable));
-    let health = match leader_id {
-        Some(_) if warnings.is_empty() => Health::Healthy,
-        Some(_) => Health::Degraded,
-        None => {
-            warnings.insert(0, "there is no leader".to_owned());
-            Health::Unavailable
+        if report.is_none() {
+            assessed.warn_unreachable(member.node_id);
         }
+    }
+
+    let health = match assessed.verdict() {
+        Verdict::Healthy => Health::Healthy,
+        Verdict::Degraded => Health::Degraded,
+        Verdict::Unavailable | Verdict::Unspecified => Health::Unavailable,
     };
+    let clock = own.clock.unwrap_or_default();
     Ok(Json(Cluster {
         health,
-        warnings,
+        warnings: assessed.warnings,
         cluster_id: present(own.cluster_id),
         node_id: own.node_id,
-        leader_id,
+        leader_id: assessed.leader_id,
         term: own.term,
         now: clock.cluster_time_us.map(|at_us| Timestamp(at_us / 1000)),
         tzdb_version: present(own.tzdb_version),
@@ -127,17 +122,4 @@ fn describe_node(own: &Report, member: &v1::Member, report: Option<&Report>, is_
         clock_offset_ms: clock.map(|clock| clock.offset_us as f64 / 1000.0),
         storage,
     }
-}
-
-/// Returns a node's most serious problem. The details contain totals, so only administrators see them.
-fn warning(report: Option<&Report>, is_administrator: bool) -> Option<String> {
-    let Some(report) = report else { return Some("is unreachable".to_owned()) };
-    let archive_error = report.archive.as_ref().map(|archive| archive.error.clone()).unwrap_or_default();
-    let problems = [
-        ("cannot replicate", &report.replication_fault),
-        ("has reached a resource limit", &report.exhausted),
-        ("cannot update the archive", &archive_error),
-    ];
-    let (summary, detail) = problems.into_iter().find(|(_, detail)| !detail.is_empty())?;
-    Some(if is_administrator { format!("{summary}: {detail}") } else { summary.to_owned() })
 }

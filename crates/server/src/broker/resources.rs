@@ -19,6 +19,7 @@ use crate::broker::owner_gate::OwnerGate;
 use crate::broker::producer_order::ProducerOrder;
 use crate::broker::relay_monitor::RelayMonitor;
 use crate::broker::validate::Limits;
+use crate::cluster_health::HealthMonitor;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
 use crate::namespaces::eraser::Eraser;
@@ -81,6 +82,8 @@ pub struct Resources {
     pub catalog_sync: CatalogSync,
     /// The replication health of this node's replicas.
     pub replica_health: ReplicaHealth,
+    /// The source of the facts about the cluster's health.
+    pub health_monitor: HealthMonitor,
     /// The writer of the continuous archive.
     pub archiver: Archiver,
     /// The component that restores namespaces from backups.

@@ -26,6 +26,7 @@ use tokio_io_timeout::TimeoutWriter;
 
 use crate::broker::replicas::{self, Replicas};
 use crate::broker::resources::Resources;
+use crate::cluster_health::HealthMonitor;
 use crate::config::Config;
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
@@ -91,6 +92,8 @@ pub struct Node {
     pub catalog_sync: CatalogSync,
     /// The monitor that detects diverged and stalled replicas.
     pub replica_health: ReplicaHealth,
+    /// The source of the metric for the cluster's health.
+    pub health_monitor: HealthMonitor,
     /// This node's replicas of namespaces other than `default`.
     pub replicas: Replicas,
     /// The node's shutdown state.
@@ -129,6 +132,8 @@ async fn check_host(
 }
 
 async fn metrics(State(node): State<Node>, scraper: Arc<Scraper>) -> Response {
+    node.health_monitor.update_metric().await;
+
     let Node { group, registry, queue_latency, queue_monitor, replicas, .. } = node;
     let system = Replica { namespace: Namespace::default(), group, registry, queue_latency, queue_monitor };
     let counted = |replica: &Arc<replicas::Replica>| {

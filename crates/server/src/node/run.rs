@@ -87,6 +87,7 @@ async fn run_inner(config: Config, extensions: Extensions) -> Result<(), ServerE
         queue_monitor: node.resources.queue_monitor.clone(),
         catalog_sync: node.resources.catalog_sync.clone(),
         replica_health: node.resources.replica_health.clone(),
+        health_monitor: node.resources.health_monitor.clone(),
         replicas: replicas.clone(),
         stopping: stopping.clone(),
     };

@@ -33,6 +33,9 @@ async fn a_troubled_or_absent_relay_degrades_the_status_through_restarts_until_i
     let printed = status_with(&shell, r"outbox `billing` in namespace `default`: 1 row has failed\nhealthy").await;
     assert!(printed.starts_with("degraded"), "{printed}");
     assert!(shell.run("status --output json").await.1.contains("1 row has failed"));
+    for node in cluster.nodes() {
+        until("the metric shows the same verdict", async || has_metric(node, "dwell_cluster_health 1").await).await;
+    }
     report(&default, "billing", 0, "").await;
 
     report(&shop, "orders", 0, "the relay is behind").await;

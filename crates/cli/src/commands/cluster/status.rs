@@ -1,17 +1,14 @@
-//! `dwell cluster status`: shows the status that each node reports.
+//! `dwell cluster status`: shows the server's verdict on the cluster's health, and the status that each node reports.
 
-mod health;
 mod outboxes;
-mod quorum;
+mod remedy;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use dwell_client::{ArchiveStatus, ClusterStatus, DiskSpace, Error};
+use dwell_client::{ArchiveStatus, ClusterHealth, ClusterStatus, DiskSpace, Error, NamespaceAtRisk};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use self::health::Health;
-use self::quorum::{Assessment, AtRisk};
 use crate::arguments::GlobalArguments;
 use crate::commands::pause;
 use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
@@ -44,28 +41,41 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     .collect();
     // The first node to respond may be lagging, cut off or removed.
     let responses = nodes.values().flat_map(|node| &node.status).filter(|status| status.cluster_id == first.cluster_id);
-    let newest = responses.max_by_key(|status| (status.applied_index, status.leader_id == Some(status.node_id)));
+    let newest = responses.max_by_key(|status| {
+        let has_leader = status.health.as_ref().is_some_and(|health| health.leader_id.is_some());
+        (has_leader, status.applied_index, status.leader_id == Some(status.node_id))
+    });
     let newest = newest.unwrap_or(&first);
-    let members = newest.members.iter().map(|member| member.node_id);
-    let others = members.filter(|id| *id != first.node_id);
-    let down: BTreeSet<u64> = others.filter(|id| nodes.get(id).is_some_and(|node| is_down(*id, node))).collect();
-    let assessment = quorum::assess(global.namespace(), newest, &down);
-    let mut health = Health::assess(newest, &down, nodes.iter().map(|(id, node)| (*id, &node.status)));
-    health.warnings.extend(assessment.at_risk.iter().map(ToString::to_string));
-    if health.is_available() {
-        health.warnings.extend(outboxes::warnings(&client, global.named_namespace()).await);
-    }
-    match global.output {
-        OutputFormat::Json => print_json(&nodes, &health, &newest.draining_node_ids, &assessment)?,
-        OutputFormat::Table => {
-            output::line(format!("{health}\n"))?;
-            print(&newest.cluster_id, &nodes)?;
-            print_archive(&nodes)?;
-            print_next_steps(&newest.draining_node_ids, &assessment)?;
+
+    let mut health = newest.health.clone().unwrap_or_default();
+    let mut up = newest.members.len();
+    for id in newest.members.iter().map(|member| member.node_id) {
+        let Some(node) = nodes.get(&id) else { continue };
+        if id != first.node_id && is_down(id, node) {
+            up -= 1;
+            health.warn_unreachable(id);
+        } else if let Err(error) = &node.status {
+            health.warn(format!("node {id} did not report its status: {error}"));
         }
     }
-    let lost = assessment.at_risk.iter().filter(|group| group.is_majority_lost);
-    let lost: Vec<_> = lost.map(|group| format!("`{}`", group.namespace)).collect();
+    if health.leader_id.is_some() {
+        let details = outboxes::details(&client, &health.unhealthy_outbox_namespaces).await;
+        health.warnings.extend(details);
+    }
+
+    let remedy = remedy::steps(global.namespace(), &newest.members, &health);
+    match global.output {
+        OutputFormat::Json => print_json(&nodes, &health, &newest.draining_node_ids, &remedy)?,
+        OutputFormat::Table => {
+            print_health(&health, up, newest.members.len())?;
+            print(&newest.cluster_id, &nodes)?;
+            print_archive(&nodes)?;
+            print_next_steps(&newest.draining_node_ids, &remedy)?;
+        }
+    }
+
+    let lost = health.namespaces_at_risk.iter().filter(|namespace| namespace.majority_lost);
+    let lost: Vec<_> = lost.map(|namespace| format!("`{}`", namespace.name)).collect();
     anyhow::ensure!(lost.is_empty(), "these namespaces have lost their majority: {}", lost.join(", "));
     pause::print_notice(&client, global.output).await;
     Ok(())
@@ -82,32 +92,53 @@ fn is_down(id: u64, node: &Node) -> bool {
     }
 }
 
+/// Prints the verdict and its reasons. `up` counts the members that answered this command.
+fn print_health(health: &ClusterHealth, up: usize, members: usize) -> anyhow::Result<()> {
+    let leader = health.leader_id.map_or("there is no leader".to_owned(), |id| format!("node {id} is the leader"));
+    let members = output::plural(members, "node");
+    output::line(format!("{}: {up} of {members} up, and {leader}", health.verdict().name()))?;
+    for warning in &health.warnings {
+        output::line(format!("  {}", output::escape::value(warning)))?;
+    }
+    output::line("")?;
+    Ok(())
+}
+
 /// Prints one line per node, which includes the cluster's health and the affected namespaces that the node votes in.
 fn print_json(
     nodes: &BTreeMap<u64, Node>,
-    health: &Health,
+    health: &ClusterHealth,
     draining: &[u64],
-    assessment: &Assessment,
+    remedy: &[String],
 ) -> anyhow::Result<()> {
     for (id, node) in nodes {
-        let at_risk = assessment.at_risk.iter().filter(|group| group.voter_ids.contains(id));
+        let at_risk = health.namespaces_at_risk.iter().filter(|namespace| namespace.voter_ids.contains(id));
         let mut value = to_json(*id, node);
-        value["health"] = json!(health.name());
+        value["health"] = json!(health.verdict().name());
         value["warnings"] = json!(health.warnings);
         value["draining"] = json!(draining.contains(id));
-        value["at_risk"] = at_risk.map(AtRisk::to_json).collect();
-        value["remedy"] = json!(assessment.remedy);
+        value["at_risk"] = at_risk.map(at_risk_json).collect();
+        value["remedy"] = json!(remedy);
         output::line(value)?;
     }
     Ok(())
 }
 
-fn print_next_steps(draining: &[u64], assessment: &Assessment) -> anyhow::Result<()> {
+fn at_risk_json(namespace: &NamespaceAtRisk) -> Value {
+    json!({
+        "namespace": namespace.name,
+        "state": if namespace.majority_lost { "majority_lost" } else { "no_redundancy" },
+        "voter_ids": namespace.voter_ids,
+        "missing_ids": namespace.missing_ids,
+    })
+}
+
+fn print_next_steps(draining: &[u64], remedy: &[String]) -> anyhow::Result<()> {
     let draining = draining.iter().map(|id| {
         format!("node {id} is draining; see `dwell cluster moves`, or keep it with `dwell cluster drain {id} --cancel`")
     });
     let draining: Vec<String> = draining.collect();
-    for lines in [&draining, &assessment.remedy] {
+    for lines in [draining.as_slice(), remedy] {
         if !lines.is_empty() {
             output::line(format!("\n{}", lines.join("\n")))?;
         }

@@ -23,6 +23,7 @@ use crate::broker::executor::Executor;
 use crate::broker::page::Page;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
+use crate::cluster_health::{HealthMonitor, Subject, Viewer, assess};
 use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::cluster_view::ClusterView;
 use crate::namespaces::eraser::Eraser;
@@ -50,6 +51,7 @@ pub struct ClusterHandler {
     clock: ClusterClock,
     cluster_view: ClusterView,
     replica_health: ReplicaHealth,
+    health_monitor: HealthMonitor,
     watermarks: Watermarks,
     scrubber: Scrubber,
     connections: OpenConnections,
@@ -66,6 +68,7 @@ impl ClusterHandler {
             clock: resources.clock.clone(),
             cluster_view: resources.cluster_view.clone(),
             replica_health: resources.replica_health.clone(),
+            health_monitor: resources.health_monitor.clone(),
             watermarks: resources.watermarks.clone(),
             scrubber: resources.scrubber.clone(),
             connections: resources.connections.clone(),
@@ -78,6 +81,26 @@ impl ClusterHandler {
         call: &CallContext,
         _: v1::GetClusterStatusRequest,
     ) -> Result<v1::GetClusterStatusResponse, RequestError> {
+        let mut status = self.replica_status(call).await;
+        status.health = Some(self.health(call, &status).await);
+        Ok(status)
+    }
+
+    async fn health(&self, call: &CallContext, status: &v1::GetClusterStatusResponse) -> v1::ClusterHealth {
+        let group_id = match &call.absent_replica {
+            Some(absent) => absent.record.group_id,
+            None => self.executor.group().group_id,
+        };
+        let members = status.members.iter().map(|member| (member.node_id, member.voter)).collect();
+        let facts = self.health_monitor.facts(Subject { group_id, leader_id: status.leader_id, members }).await;
+
+        let sees_details = call.caller.meets(&Requirement::Administrator);
+        let sees_namespace = |name: &str| call.caller.clone().within(name).meets(&Requirement::Admitted);
+        assess(&facts, &Viewer { sees_details, sees_namespace: &sees_namespace })
+    }
+
+    /// Returns the status of the replica that the call names, without the cluster's health.
+    async fn replica_status(&self, call: &CallContext) -> v1::GetClusterStatusResponse {
         let status = self.executor.group().status();
         // This read has a timeout, so that clients can find the leader even if the state machine is unresponsive.
         let zones = self.executor.group().read(Consistency::Stale, |machine| machine.zones().tzdb_version().to_owned());
@@ -111,7 +134,7 @@ impl ClusterHandler {
                 .fault(self.executor.group())
                 .map(|fault| fault.to_string())
                 .unwrap_or_default(),
-            degraded_namespaces: self.degraded_namespaces(call),
+            health: None,
             draining_node_ids: self.cluster_view.catalog().draining().collect(),
             disk: Some(disk_space(self.watermarks.disk())),
             archive: self.archiver.status().filter(|_| self.executor.group().is_system()),
@@ -127,10 +150,10 @@ impl ClusterHandler {
         {
             archive.error = "only administrators can see the reason".to_owned();
         }
-        let Some(absent) = &call.absent_replica else { return Ok(status) };
+        let Some(absent) = &call.absent_replica else { return status };
         status.members.retain(|member| absent.record.is_on(member.node_id));
         status.members.iter_mut().for_each(|member| member.voter = !absent.record.joining.contains(&member.node_id));
-        Ok(v1::GetClusterStatusResponse {
+        v1::GetClusterStatusResponse {
             leader_id: absent.leadership.leader.as_ref().map(|(node_id, _)| *node_id),
             term: absent.leadership.term,
             last_log_index: 0,
@@ -142,7 +165,7 @@ impl ClusterHandler {
             tzdb_version: String::new(),
             replication_fault: String::new(),
             ..status
-        })
+        }
     }
 
     #[tracing::instrument(skip_all)]
@@ -229,33 +252,6 @@ impl ClusterHandler {
         let made = self.executor.group().snapshots().create(SNAPSHOT_TIMEOUT).await;
         let snapshot_index = made?;
         Ok(v1::CreateSnapshotResponse { node_id: self.executor.group().node_id, snapshot_index })
-    }
-
-    fn degraded_namespaces(&self, call: &CallContext) -> Vec<v1::DegradedNamespace> {
-        let (group, catalog) = (self.executor.group(), self.cluster_view.catalog());
-        let records: Vec<_> = match &call.absent_replica {
-            Some(absent) => vec![&absent.record],
-            None if group.is_system() => catalog.namespaces().collect(),
-            None => catalog.by_group_id(group.group_id).into_iter().collect(),
-        };
-        let heard = self.cluster_view.system().reports.subscribe().borrow().clone();
-        let is_up = |node_id: u64| node_id == group.node_id || heard.contains_key(&node_id);
-        let count_up = |voters: &[u64]| voters.iter().filter(|voter| is_up(**voter)).count();
-        let degraded = records.into_iter().filter_map(|record| {
-            let staying = record.nodes.iter().filter(|node_id| !record.joining.contains(node_id));
-            let mut voter_ids: Vec<u64> = staying.chain(&record.leaving).copied().collect();
-            // During a move, the new voters may already be in effect, which would explain why there is no leader.
-            if record.is_moving()
-                && count_up(&record.nodes) * 2 <= record.nodes.len()
-                && !self.cluster_view.leads().contains_key(&record.group_id)
-            {
-                voter_ids.clone_from(&record.nodes);
-            }
-            voter_ids.sort_unstable();
-            let is_degraded = count_up(&voter_ids) < voter_ids.len();
-            is_degraded.then(|| v1::DegradedNamespace { name: record.name.clone(), voter_ids })
-        });
-        degraded.collect()
     }
 
     fn require_replica(&self, call: &CallContext) -> Result<(), RequestError> {

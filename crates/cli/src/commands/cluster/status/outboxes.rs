@@ -1,4 +1,4 @@
-//! Finds the outboxes whose relays are absent or have reported a problem.
+//! Describes the outboxes whose relays are absent or have reported a problem.
 
 use std::time::Duration;
 
@@ -10,18 +10,11 @@ const CONCURRENCY: usize = 16;
 /// The time after which a read is given up.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns a warning for each unhealthy outbox that the user may see, in the `selected` namespace or else in all.
-pub async fn warnings(client: &Client, selected: Option<&str>) -> Vec<String> {
-    let namespaces = match selected {
-        Some(name) => vec![name.to_owned()],
-        None => match read(client.list_namespaces()).await {
-            Ok(all) => all.into_iter().filter(|it| it.has_unhealthy_outbox).map(|it| it.name).collect(),
-            Err(error) => return vec![format!("cannot check the outboxes: {error}")],
-        },
-    };
+/// Returns a line for each unhealthy outbox in `namespaces` that the user may see.
+pub async fn details(client: &Client, namespaces: &[String]) -> Vec<String> {
     let mut reads = Vec::new();
     for namespace in namespaces {
-        reads.push(warnings_in(client.with_namespace(namespace)));
+        reads.push(warnings_in(client.with_namespace(namespace.clone())));
     }
     stream::iter(reads).buffered(CONCURRENCY).concat().await
 }
