@@ -1,7 +1,7 @@
 # A three-node cluster on one machine, for evaluation:
 #   docker compose --file deploy/compose.yaml up --build
 # The web console and the HTTP API are then at http://127.0.0.1:7604. To use the CLI:
-#   docker compose --file deploy/compose.yaml exec dwell-1 /usr/local/bin/dwell cluster status
+#   docker compose --file deploy/compose.yaml exec dwell-1 /usr/local/bin/dwell status
 # For production, use deploy/helm or deploy/kubernetes. This setup does not survive the loss of the machine. It has no
 # TLS or authentication, so its ports are published on loopback only. Use Docker 28 or later, because older
 # versions let hosts on the same network segment reach such ports.
@@ -26,7 +26,7 @@ x-node: &node
     DWELL_API_ALLOW_INSECURE: "true"
     DWELL_STATE_MEMORY_BYTES: "134217728"
   healthcheck:
-    test: [CMD, /usr/local/bin/dwell, cluster, status, --timeout=2s]
+    test: [CMD, /usr/local/bin/dwell, status, --timeout=2s]
     interval: 10s
     timeout: 5s
     retries: 3

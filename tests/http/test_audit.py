@@ -99,7 +99,7 @@ def test_a_recall_over_all_queues_names_each_queue(node):
 def test_a_record_says_what_changed(node):
     node.cli("namespace", "create", "shop")
     node.cli("user", "add", "ada", "--administrator", stdin="private-password")
-    node.cli("--namespace", "shop", "permission", "set", "ada", "--read", "payroll")
+    node.cli("--namespace", "shop", "user", "set-permissions", "ada", "--read", "payroll")
     [added] = records(node, "AddUser", outcome="Ok")
     [granted] = records(node, "SetPermission", outcome="Ok", namespace="shop")
     assert (added["arguments"]["administrator"], granted["arguments"]["permission"]["read"]) == (True, "payroll")
@@ -156,7 +156,7 @@ def test_a_publish_is_recorded_only_if_it_changes_another_message(node):
 
 def test_a_deleted_namespace_is_recorded_with_its_messages(node):
     node.cli("namespace", "create", "shop")
-    node.cli("--namespace", "shop", "permission", "set", "admin", "--configure=.*", "--write=.*")
+    node.cli("--namespace", "shop", "user", "set-permissions", "admin", "--configure=.*", "--write=.*")
     node.api.put("/queues/orders?namespace=shop")
     node.api.post("/queues/orders/messages?namespace=shop", {})
     eventually(lambda: node.api.get("/namespaces/shop")["usage"]["messages"])
@@ -201,7 +201,7 @@ def test_the_documented_queries_find_purges_and_reads(tmp_path):
         node.wait_until_ready()
         node.cli("namespace", "create", "shop")
         patterns = [f"--{name}=.*" for name in ["configure", "write", "read", "recall"]]
-        node.cli("--namespace", "shop", "permission", "set", "admin", *patterns)
+        node.cli("--namespace", "shop", "user", "set-permissions", "admin", *patterns)
         for namespace, queue in [("shop", "payroll"), ("default", "other"), ("default", "payroll")]:
             for command in [
                 f"queue declare {queue}",

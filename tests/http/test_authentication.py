@@ -97,9 +97,9 @@ def test_a_token_authenticates_requests_and_sessions(tmp_path):
         api.fails(401, "unauthenticated", "POST", "/session", {"token": issue_token(key, -3600)})
         assert api.post("/session", {"token": token})["user"] == "worker"
         assert api.counts(queue) == {"ready": 1}
-        session = json.loads(node.cli("session", "list", "--output=json"))
+        session = json.loads(node.cli("user", "session", "list", "--output=json"))
         api.post("/session", {"token": issue_token(key, 300)})
-        assert json.loads(node.cli("session", "list", "--output=json"))["expires_at_ms"] < session["expires_at_ms"]
+        assert json.loads(node.cli("user", "session", "list", "--output=json"))["expires_at_ms"] < session["expires_at_ms"]
         public_key["x"] = base64url(Ed25519PrivateKey.generate().public_key().public_bytes_raw())
         jwks_file.write_text(json.dumps({"keys": [public_key]}))
         eventually(lambda: api.request("GET", "/session").status_code == 401)
@@ -133,7 +133,7 @@ def test_logging_out_invalidates_the_cookie(secure_node):
 
 
 @pytest.mark.parametrize(
-    ("command", "status"), [("user set-password", 401), ("user remove", 401), ("permission clear", 403)]
+    ("command", "status"), [("user set-password", 401), ("user remove", 401), ("user clear-permissions", 403)]
 )
 def test_revoking_access_affects_open_sessions(secure_node, command, status):
     queue = secure_node.api.new_queue()

@@ -22,7 +22,7 @@ def test_no_command_or_log_prints_a_control_character_or_a_forged_line(tmp_path)
         api.request("GET", "/queues/a%1b%0aforged/messages?state=ready")
         node.cli("schedule", "declare", "s", "--every=1h", "--queue=q", "--body", HOSTILE, "--header", f"k={HOSTILE}")
         node.cli("exchange", "declare", "x", "--kind", "headers")
-        node.cli("binding", "add", "x", "q", "--header", f"k={HOSTILE}")
+        node.cli("exchange", "bind", "x", "q", "--header", f"k={HOSTILE}")
 
         for command in [
             ["browse", "q", "--state", "ready", "--with-bodies", "--with-headers"],
@@ -34,7 +34,7 @@ def test_no_command_or_log_prints_a_control_character_or_a_forged_line(tmp_path)
             ["errors", "q"],
             ["export", "q"],
             ["schedule", "describe", "s", "--json"],
-            ["binding", "list"],
+            ["exchange", "bindings"],
         ]:
             for output in [node.cli(*command), node.cli(*dict.fromkeys([*command, "--json"]))]:
                 assert "forged" in output, command

@@ -31,7 +31,7 @@ def is_open(node, session):
 
 
 def listed(node, user):
-    return [json.loads(line) for line in node.cli("session", "list", user, "--output=json").splitlines()]
+    return [json.loads(line) for line in node.cli("user", "session", "list", user, "--output=json").splitlines()]
 
 
 @with_users
@@ -90,9 +90,9 @@ def test_an_administrator_lists_and_ends_sessions(secure_node):
     first, _, _ = listed(secure_node, credentials[0])
     assert (first["method"], first["address"]) == ("password", "127.0.0.1")
     assert not is_open(secure_node, {"Cookie": f"{other['Cookie'].split('=')[0]}={first['session_id']}"})
-    secure_node.cli("session", "end", first["session_id"])
+    secure_node.cli("user", "session", "end", first["session_id"])
     assert [is_open(secure_node, session) for session in sessions] == [False, True, True]
-    assert secure_node.cli("session", "end-all", credentials[0]) == "ended 2 sessions\n"
+    assert secure_node.cli("user", "session", "end-all", credentials[0]) == "ended 2 sessions\n"
     assert not any(is_open(secure_node, session) for session in sessions)
     assert is_open(secure_node, other)
 

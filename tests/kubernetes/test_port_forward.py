@@ -28,7 +28,7 @@ def test_clients_and_administration_work_through_one_followers_port(node, namesp
         dwell("publish", "forwarded", "--body=hello", "--delay=100ms")
         assert "hello" in dwell("consume", "forwarded", "--count=1")
 
-        rows = [json.loads(line) for line in dwell("cluster", "status", "--output=json").splitlines()]
+        rows = [json.loads(line) for line in dwell("status", "--output=json").splitlines()]
         assert sorted(row["role"] for row in rows if "role" in row) == ["follower", "follower", "leader"]
         dwell("namespace", "create", "third")
         dwell("backup", "create", "--to=/scratch/backup")

@@ -59,7 +59,7 @@ def test_an_impossible_scale_down_waits_and_a_forced_one_can_be_undone(namespace
 
     def status_names_the_namespace_and_the_remedy():
         try:
-            output = release.dwell("cluster", "status", with_stderr=True)
+            output = release.dwell("status", with_stderr=True)
         except CommandFailed as error:
             output = error.output
         assert dependent in output and "scale" in output.lower(), output
@@ -79,7 +79,7 @@ def test_an_impossible_scale_down_waits_and_a_forced_one_can_be_undone(namespace
             release.scale(3)
             release.wait_delayed("dwell-3", "dwell-4")
             namespace.kubectl("delete", "pods", "dwell-3", "dwell-4", "--grace-period=1", "--timeout=60s")
-            wait_for("cluster status to report the outage", status_names_the_namespace_and_the_remedy, timeout=60)
+            wait_for("status to report the outage", status_names_the_namespace_and_the_remedy, timeout=60)
             prune = ("pod", "prune", "--replicas=3", f"--host={release.pod_host}")
             assert dependent in failure(release.dwell, *prune, timeout=60)
             release.scale(5)
@@ -108,7 +108,7 @@ def test_scaling_to_zero_and_back_to_fewer_pods_removes_no_member(namespace, rel
     release.as_client("publish", "orders", "--body=x")
     wait_for("the error", lambda: names_the_way_back(failure(release.as_client, *get, f"--namespace={dependent}")))
     wait_for("the log entry", lambda: names_the_way_back(namespace.kubectl("logs", "dwell-0")))
-    status = failure(release.dwell, "cluster", "status")
+    status = failure(release.dwell, "status")
     assert way_back in status and f"`{dependent}` has lost its majority" in status, status
     # A removed member would join again with its old ID, so this must be checked before the pods return.
     assert all(f"{pod}.dwell-peers" in status for pod in members), status
@@ -128,7 +128,7 @@ def test_scaling_to_zero_and_back_to_one_pod_serves_its_own_namespaces(release):
         release.dwell("namespace", "create", f"single-{number}", "--replicas=1")
     first = release.members()["dwell-0"]["node_id"]
     name = next(row["name"] for row in release.query("namespace", "list") if row["node_ids"] == [first])
-    release.dwell("permission", "set", "admin", "--configure=.*", f"--namespace={name}")
+    release.dwell("user", "set-permissions", "admin", "--configure=.*", f"--namespace={name}")
 
     release.scale(0)
     wait_for("all pods to stop", lambda: not release.pods())

@@ -5,9 +5,9 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, attempts, backup, bench, binding, browse, cluster, completion, consume, dev, error_groups, exchange,
-    finished, get, import, man, mutate, namespace, outbox, permission, pod, policy, producer, publish, queue, receive,
-    schedule, search, server, session, test_server, time_zones, timeline, transfer, user, version,
+    amqp, attempts, backup, bench, browse, cluster, completion, consume, dev, error_groups, exchange, finished, get,
+    import, man, mutate, namespace, outbox, pod, policy, publish, queue, receive, schedule, search, server,
+    test_server, timeline, transfer, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -56,15 +56,9 @@ pub enum Command {
     /// Manage exchanges
     #[command(subcommand)]
     Exchange(exchange::ExchangeCommand),
-    /// Manage bindings between exchanges and queues
-    #[command(subcommand)]
-    Binding(binding::BindingCommand),
     /// Manage policies, which apply settings to queues and exchanges by name
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Manage durable producers, which record the progress of outbox relays and imports
-    #[command(subcommand)]
-    Producer(producer::ProducerCommand),
     /// Publish messages
     ///
     /// Without --body or --file, publishes one message for each line of standard input.
@@ -130,10 +124,15 @@ pub enum Command {
     /// Manage schedules that publish recurring messages
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
-    /// Manage the time zone database that schedules use
-    #[command(subcommand)]
-    TimeZones(time_zones::TimeZonesCommand),
-    /// Show the cluster's health and the status of each node (same as `dwell cluster status`)
+    /// Show the cluster's health, and the role, log position and disk usage of each node
+    ///
+    /// The cluster is `healthy`, `degraded` (it has a leader, but also the listed problems) or `unavailable` (it has no
+    /// leader). The problems include outboxes whose relay is absent, is behind or has failed rows.
+    ///
+    /// If nodes are missing, lists the namespaces that have lost their majority or have no redundancy left, and the
+    /// steps that restore them. Exits with status 1 if a majority is lost.
+    ///
+    /// With --namespace, shows the replicas of that namespace.
     Status,
     /// Inspect and manage the cluster
     #[command(subcommand)]
@@ -141,12 +140,6 @@ pub enum Command {
     /// Manage users (administrators only)
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Manage user permissions (administrators only)
-    #[command(subcommand)]
-    Permission(permission::PermissionCommand),
-    /// Manage console sessions (administrators only)
-    #[command(subcommand)]
-    Session(session::SessionCommand),
     /// Write a queue's messages to standard output as JSON Lines, without consuming them
     ///
     /// `dwell import messages` reads this format. Messages are sorted by due time, in a temporary file.
@@ -193,9 +186,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Namespace(command) => Box::pin(namespace::run(without_namespace, command)),
         Command::Queue(command) => Box::pin(queue::run(global, command)),
         Command::Exchange(command) => Box::pin(exchange::run(global, command)),
-        Command::Binding(command) => Box::pin(binding::run(global, command)),
         Command::Policy(command) => Box::pin(policy::run(global, command)),
-        Command::Producer(command) => Box::pin(producer::run(global, command)),
         Command::Publish(arguments) => Box::pin(publish::run(global, arguments)),
         Command::Consume(arguments) => Box::pin(consume::run(global, arguments)),
         Command::Receive(arguments) => Box::pin(receive::run(global, arguments)),
@@ -216,12 +207,9 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Version => return version::run(global.output),
         Command::Completion(arguments) => return completion::run(&arguments),
         Command::Man(arguments) => return man::run(&arguments, &command_line()),
-        Command::Status => Box::pin(cluster::run(global, cluster::ClusterCommand::Status)),
+        Command::Status => Box::pin(cluster::status::run(global)),
         Command::Cluster(command) => Box::pin(cluster::run(global, command)),
         Command::User(command) => Box::pin(user::run(global, command)),
-        Command::TimeZones(command) => Box::pin(time_zones::run(global, command)),
-        Command::Permission(command) => Box::pin(permission::run(global, command)),
-        Command::Session(command) => Box::pin(session::run(global, command)),
         Command::Export(arguments) => Box::pin(transfer::export(global, arguments)),
         Command::Import(arguments) => Box::pin(import::run(global, arguments)),
         Command::Backup(arguments) => Box::pin(backup::run(global, arguments)),
@@ -284,9 +272,9 @@ mod tests {
         assert!(parse("publish q --key k").is_err());
         assert!(parse("schedule declare s --every 1m --queue q --body b").is_ok());
         assert!(parse("schedule declare s --every 1m --body b").is_err());
-        assert!(parse("binding add x q --key k.*").is_ok());
-        assert!(parse("binding add x --to-exchange y").is_ok());
-        assert!(parse("binding add x").is_err());
+        assert!(parse("exchange bind x q --key k.*").is_ok());
+        assert!(parse("exchange bind x --to-exchange y").is_ok());
+        assert!(parse("exchange bind x").is_err());
     }
 
     #[test]
@@ -305,9 +293,10 @@ mod tests {
         assert!(version.starts_with("dwell "), "{version}");
         assert!(version.contains(&format!("(time zones {})", dwell_server::build_tzdb_version())), "{version}");
         assert!(
-            parse("time-zones show --stale").is_ok() && parse("time-zones load there --tzdb-version 2026f").is_ok()
+            parse("schedule time-zones show --stale").is_ok()
+                && parse("schedule time-zones load there --tzdb-version 2026f").is_ok()
         );
-        assert!(parse("time-zones load").is_err());
+        assert!(parse("schedule time-zones load").is_err());
     }
 
     #[test]

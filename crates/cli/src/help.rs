@@ -131,7 +131,18 @@ mod tests {
 
     #[test]
     fn every_destructive_command_takes_yes() {
-        let verbs = ["delete", "remove", "purge", "prune", "clear", "recall", "expire", "reschedule", "salvage"];
+        let verbs = [
+            "delete",
+            "remove",
+            "unbind",
+            "purge",
+            "prune",
+            "clear-permissions",
+            "recall",
+            "expire",
+            "reschedule",
+            "salvage",
+        ];
         for (path, command) in visible_commands(&command_line(), "dwell") {
             let takes_yes = command.get_arguments().any(|option| option.get_long() == Some("yes"));
             assert!(takes_yes || !verbs.contains(&command.get_name()), "{path}");

@@ -146,7 +146,7 @@ impl Planner {
         };
         ensure!(
             precheck::permits(pattern, name),
-            "user `{}` lacks the permission to {verb} `{name}`; grant it with `dwell permission set`",
+            "user `{}` lacks the permission to {verb} `{name}`; grant it with `dwell user set-permissions`",
             self.cluster.importer
         );
         Ok(())

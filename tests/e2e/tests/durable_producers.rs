@@ -1,4 +1,4 @@
-//! Tests requests that the application numbers, and `dwell producer`.
+//! Tests requests that the application numbers, and `dwell cluster producer`.
 
 use std::time::Duration;
 
@@ -60,8 +60,8 @@ async fn a_durable_producer_learns_whether_a_failed_request_used_its_number() {
     assert_eq!(send(1, Skip).await.unwrap_err().reason(), Some(ErrorReason::SequenceReused));
     assert!(matches!(send(2, Skip).await, Ok(Published(_))));
 
-    assert_eq!(shell.query("producer list").await[0]["position"], "2");
-    shell.run_ok("producer delete relay --yes").await;
-    shell.run_failing("producer delete relay --yes", "dwell producer list").await;
+    assert_eq!(shell.query("cluster producer list").await[0]["position"], "2");
+    shell.run_ok("cluster producer delete relay --yes").await;
+    shell.run_failing("cluster producer delete relay --yes", "dwell cluster producer list").await;
     assert_eq!(client.producer("relay").await.unwrap().next_sequence, 1);
 }

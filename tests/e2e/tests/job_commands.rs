@@ -146,7 +146,7 @@ async fn a_failed_job_is_not_revived_by_a_reschedule_and_does_not_answer_for_a_n
 async fn a_held_message_with_several_destinations_is_skipped_with_the_command_that_reaches_it() {
     let (cluster, shell) = start("").await;
     cluster.client().declare_exchange("x", ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
-    for line in ["queue declare audit", "queue declare new", "binding add x jobs", "binding add x audit"] {
+    for line in ["queue declare audit", "queue declare new", "exchange bind x jobs", "exchange bind x audit"] {
         shell.run_ok(line).await;
     }
     let published = shell.query("publish --exchange x --body x --id a --header order=42 --delay 1h").await;
@@ -161,7 +161,7 @@ async fn a_held_message_with_several_destinations_is_skipped_with_the_command_th
         assert!(printed.contains("x@delayed") && !printed.contains("done"), "{line}: {printed}");
         assert!(code == Some(1) && error.contains(&format!("`dwell {remedy}`")), "{line}: {code:?} {error}");
     }
-    shell.run_ok("binding remove x audit").await;
+    shell.run_ok("exchange unbind x audit").await;
     shell.run_ok("recall jobs --id a").await;
     assert!(shell.query("browse x@delayed").await.is_empty());
 }

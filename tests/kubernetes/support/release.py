@@ -139,7 +139,7 @@ class Release:
 
     def members(self):
         """Returns the status of each cluster member by pod name."""
-        rows = self.query("cluster", "status")
+        rows = self.query("status")
         return {row["client_address"].split(".")[0]: row for row in rows if "client_address" in row}
 
     def pod_with_role(self, role):

@@ -57,7 +57,7 @@ class Traffic:
         if USER not in self.release.dwell("user", "list"):
             self.release.dwell("user", "add", USER, *EVERYTHING, stdin=PASSWORD)
         for name in self._other_namespaces():
-            self.release.dwell("permission", "set", USER, f"--namespace={name}", *EVERYTHING)
+            self.release.dwell("user", "set-permissions", USER, f"--namespace={name}", *EVERYTHING)
 
     def start_script(self, pod, script, *arguments, spec=None):
         """Runs a script from pods/ in a new pod."""

@@ -47,7 +47,7 @@ export function CreateNamespaceDialog() {
       </div>
       {typeof session.value === "object" && session.value.user && (
         <Notice tone="info">
-          A new namespace has no permissions, even for you. Grant them with <code>dwell permission set</code>.
+          A new namespace has no permissions, even for you. Grant them with <code>dwell user set-permissions</code>.
         </Notice>
       )}
     </ActionDialog>

@@ -1,12 +1,13 @@
-//! `dwell cluster`: status, membership and maintenance.
+//! `dwell cluster`: membership and maintenance.
 
 mod connections;
 mod digest;
 mod erase;
 mod placement;
+mod producer;
 mod salvage;
 mod scrub;
-mod status;
+pub mod status;
 mod time;
 
 use std::time::Duration;
@@ -25,20 +26,13 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the cluster's health, and the role, log position and disk usage of each node
-    ///
-    /// The cluster is `healthy`, `degraded` (it has a leader, but also the listed problems) or `unavailable` (it has no
-    /// leader). The problems include outboxes whose relay is absent, is behind or has failed rows.
-    ///
-    /// If nodes are missing, lists the namespaces that have lost their majority or have no redundancy left, and the
-    /// steps that restore them. Exits with status 1 if a majority is lost.
-    ///
-    /// With --namespace, shows the replicas of that namespace.
-    Status,
     /// List the gRPC and AMQP client connections of every node
     ///
     /// If a node does not respond, lists the connections of the others and fails.
     Connections,
+    /// Manage the durable producers of a namespace, which record the progress of outbox relays and imports
+    #[command(subcommand)]
+    Producer(producer::ProducerCommand),
     /// Add a node to the cluster (idempotent)
     ///
     /// Start the node with `dwell server --join` first. It becomes a voting member once it has caught up.
@@ -129,7 +123,7 @@ pub async fn run(global: &GlobalArguments, command: ClusterCommand) -> anyhow::R
         output::print(global.output, format!("node {node_id} {text}"), value)
     };
     match command {
-        ClusterCommand::Status => status::run(global).await,
+        ClusterCommand::Producer(command) => producer::run(global, command).await,
         ClusterCommand::Connections => connections::run(&global.without_namespace()).await,
         ClusterCommand::Add { node_id, peer_address, client_address, wait } => {
             let changed =

@@ -1,4 +1,6 @@
-//! `dwell exchange`: declares, lists and deletes exchanges.
+//! `dwell exchange`: manages exchanges and their bindings.
+
+mod binding;
 
 use clap::Subcommand;
 use dwell_client::{Exchange, ExchangeKind, ExchangeSettings, HashProperty};
@@ -59,6 +61,8 @@ pub enum ExchangeCommand {
         #[command(flatten)]
         confirm: ConfirmArguments,
     },
+    #[command(flatten)]
+    Binding(binding::BindingCommand),
 }
 
 pub async fn run(global: &GlobalArguments, command: ExchangeCommand) -> anyhow::Result<()> {
@@ -95,6 +99,7 @@ pub async fn run(global: &GlobalArguments, command: ExchangeCommand) -> anyhow::
             let value = json!({ "exchange": exchange, "deleted": true });
             output::print(global.output, format!("exchange {exchange}: deleted with its bindings"), value)
         }
+        ExchangeCommand::Binding(command) => binding::run(global, command).await,
     }
 }
 

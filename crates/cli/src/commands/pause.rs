@@ -12,7 +12,7 @@ use crate::time::format_time_ms;
 
 /// The number of namespaces that are resumed at a time.
 const CONCURRENCY: usize = 16;
-/// The time after which `dwell cluster status` stops waiting for the list of namespaces.
+/// The time after which `dwell status` stops waiting for the list of namespaces.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the rows that `dwell namespace describe` adds for a paused namespace.

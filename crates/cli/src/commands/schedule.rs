@@ -3,6 +3,7 @@
 mod every;
 mod definition;
 mod render;
+mod time_zones;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -70,6 +71,9 @@ pub enum ScheduleCommand {
         #[command(flatten)]
         confirm: ConfirmArguments,
     },
+    /// Manage the time zone database that schedules use
+    #[command(subcommand)]
+    TimeZones(time_zones::TimeZonesCommand),
 }
 
 #[derive(Debug, Args)]
@@ -96,6 +100,7 @@ pub struct DeclareArguments {
 pub async fn run(global: &GlobalArguments, command: ScheduleCommand) -> anyhow::Result<()> {
     match command {
         ScheduleCommand::Declare(arguments) => declare(global, *arguments).await,
+        ScheduleCommand::TimeZones(command) => time_zones::run(global, command).await,
         ScheduleCommand::List { prefix, read } => {
             output::list(global.output, &read.client(global)?.list_schedules(prefix).await?)
         }

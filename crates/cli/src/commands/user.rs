@@ -1,6 +1,8 @@
-//! `dwell user`: manages users.
+//! `dwell user`: manages users, their permissions and their console sessions.
 
+mod change;
 mod owned_work;
+mod session;
 
 use std::path::PathBuf;
 
@@ -9,6 +11,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use dwell_client::{AddUserRequest, AuthMethods, Client, DEFAULT_NAMESPACE, Error, Permission, User, UserRemoved};
 use serde_json::{Value, json};
 
+use self::change::print_change;
 use self::owned_work::{OwnedWork, namespaces_of};
 use crate::arguments::{ConfirmArguments, GlobalArguments, password};
 use crate::errors::unconfirmed::Unconfirmed;
@@ -42,6 +45,26 @@ pub enum UserCommand {
     /// List users and their permissions
     #[command(visible_alias = "ls")]
     List,
+    /// Replace a user's permissions in the namespace
+    ///
+    /// Each pattern is a regular expression that must match the whole name of a queue, exchange or schedule.
+    ///
+    /// Exits with status 3 if a node has not confirmed the change.
+    SetPermissions {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        patterns: PatternArguments,
+    },
+    /// Revoke all of a user's permissions in the namespace
+    ///
+    /// Exits with status 3 if a node has not confirmed the change.
+    ClearPermissions {
+        /// User name
+        name: String,
+        #[command(flatten)]
+        confirm: ConfirmArguments,
+    },
     /// Remove a user and close their streams
     ///
     /// Queues, exchanges and schedules that the user declared are kept. The user's schedules and push URLs are
@@ -79,6 +102,9 @@ pub enum UserCommand {
         #[arg(required = true)]
         auth_methods: Vec<AuthMethod>,
     },
+    /// List and end console sessions
+    #[command(subcommand)]
+    Session(session::SessionCommand),
 }
 
 /// Permission patterns. Each is a regular expression that must match the whole name of a queue, exchange or schedule.
@@ -107,7 +133,7 @@ pub struct PatternArguments {
 
 impl PatternArguments {
     /// Converts the patterns into a permission.
-    pub fn permission(self) -> Permission {
+    fn permission(self) -> Permission {
         let PatternArguments { configure, write, read, recall, view, browse } = self;
         Permission { configure, write, read, recall, view, browse }
     }
@@ -176,6 +202,14 @@ pub async fn run(global: &GlobalArguments, command: UserCommand) -> anyhow::Resu
             output::print(global.output, format!("user {name}: created"), json!({ "user": name, "created": true }))
         }
         UserCommand::List => print_list(global.output, &client.list_users().await?),
+        UserCommand::SetPermissions { name, patterns } => {
+            set_permission(global, &client, &name, patterns.permission(), "updated").await
+        }
+        UserCommand::ClearPermissions { name, confirm } => {
+            let namespace = global.namespace();
+            confirm.ask(&format!("This revokes all permissions of user `{name}` in namespace `{namespace}`."))?;
+            set_permission(global, &client, &name, Permission::default(), "cleared").await
+        }
         UserCommand::Remove { name, purge: true, confirm } => {
             confirm.ask(&format!(
                 "This removes user `{name}`, and deletes the schedules, exchanges and queues that they declared in \
@@ -214,14 +248,22 @@ pub async fn run(global: &GlobalArguments, command: UserCommand) -> anyhow::Resu
             let value = json!({ "user": name, "password_set": true });
             print_change(global.output, format!("user {name}: password changed"), value, unconfirmed)
         }
+        UserCommand::Session(command) => session::run(global, &client, command).await,
     }
 }
 
-/// Prints the result of a change to a user, and fails if any node has not confirmed it.
-pub fn print_change(format: OutputFormat, text: String, mut value: Value, unconfirmed: Vec<u64>) -> anyhow::Result<()> {
-    value["unconfirmed_node_ids"] = json!(unconfirmed);
-    output::print(format, text, value)?;
-    Unconfirmed::check(unconfirmed)
+async fn set_permission(
+    global: &GlobalArguments,
+    client: &Client,
+    name: &str,
+    permission: Permission,
+    verb: &str,
+) -> anyhow::Result<()> {
+    let unconfirmed = client.set_permission(name, permission).await?;
+
+    let value = json!({ "user": name, "namespace": client.namespace(), "permission_set": true });
+    let place = global.named_namespace().map(|namespace| format!(" in namespace {namespace}")).unwrap_or_default();
+    print_change(global.output, format!("user {name}: permissions {verb}{place}"), value, unconfirmed)
 }
 
 fn objects_text<T: std::fmt::Display>(queues: T, exchanges: T, schedules: T) -> String {
@@ -279,7 +321,7 @@ async fn delete_declared(client: &Client, owner: &str) -> Result<[usize; 3], Err
 }
 
 /// Prints users and their permissions. The table has one row for each combination of user and namespace.
-pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
+fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
     if format == OutputFormat::Json {
         return users.iter().try_for_each(|user| output::line(to_json(user)));
     }

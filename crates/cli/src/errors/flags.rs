@@ -104,7 +104,7 @@ mod tests {
             ("messages[0].routing_key", "publish q", "queue"),
             ("messages[0].routing_key", "publish --exchange x --routing-key k", "--routing-key"),
             ("definition.message.routing_key", "schedule declare s --queue q", "--queue"),
-            ("binding.exchange", "binding add x q", "exchange"),
+            ("binding.exchange", "exchange bind x q", "exchange"),
             ("replicas", "namespace create shop --replicas 2", "--replicas"),
         ] {
             let words: Vec<_> = line.split(' ').map(str::to_owned).collect();

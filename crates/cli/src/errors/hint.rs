@@ -14,8 +14,8 @@ fn for_category(error: &Error) -> Option<&'static str> {
     let step = match error {
         Error::InvalidArgument(_) => "Run the command with --help to see the allowed values.",
         Error::Unroutable(_) => {
-            "The message was not stored. Check the bindings with `dwell binding list EXCHANGE`, or bind a queue with \
-             `dwell binding add`."
+            "The message was not stored. Check the bindings with `dwell exchange bindings EXCHANGE`, or bind a queue with \
+             `dwell exchange bind`."
         }
         Error::Rejected { .. } => {
             "The message was not stored. To raise a limit, run `dwell queue update QUEUE --messages-max ...` (see also \
@@ -27,10 +27,10 @@ fn for_category(error: &Error) -> Option<&'static str> {
         }
         Error::Unavailable { .. } => {
             "Check that a node is running and that --server (or DWELL_SERVER) points to its client port, 7600 by \
-             default. Run `dwell cluster status` to check all nodes, or `dwell dev` to start a local cluster."
+             default. Run `dwell status` to check all nodes, or `dwell dev` to start a local cluster."
         }
         Error::Timeout { .. } => {
-            "The request may have taken effect, so check before retrying. Run `dwell cluster status` to see whether \
+            "The request may have taken effect, so check before retrying. Run `dwell status` to see whether \
              the cluster has a leader. To send a large message over a slow link, raise --timeout."
         }
         Error::Unknown(_) => {
@@ -53,8 +53,8 @@ fn for_category(error: &Error) -> Option<&'static str> {
             "Authenticate with --user and DWELL_PASSWORD (or --password-file), --token-file, or --tls-certificate."
         }
         Error::PermissionDenied(_) => {
-            "An administrator can view permissions with `dwell permission list` and change them with \
-             `dwell permission set`."
+            "An administrator can view permissions with `dwell user list` and change them with \
+             `dwell user set-permissions`."
         }
         Error::Address { .. } => "Specify addresses as HOST:PORT, separated by commas.",
         _ => return None,
@@ -66,10 +66,10 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
     Some(match reason {
         Reason::MessageNotFound => "Run `dwell browse QUEUE` to list the messages in a queue.",
         Reason::NodeNotFound => {
-            "Run `dwell cluster status` to list the members. Add --namespace to list a namespace's replicas."
+            "Run `dwell status` to list the members. Add --namespace to list a namespace's replicas."
         }
         Reason::PolicyNotFound => "Run `dwell policy list` to list policies.",
-        Reason::ProducerNotFound => "Run `dwell producer list` to list durable producers and their owners.",
+        Reason::ProducerNotFound => "Run `dwell cluster producer list` to list durable producers and their owners.",
         Reason::OutboxNotFound => "Run `dwell status`, which shows the command for each outbox without a relay.",
         Reason::NamespaceNotFound => {
             "Run `dwell namespace list` to list namespaces, or `dwell namespace create NAME` to create one."
@@ -98,10 +98,10 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
         }
         Reason::UserExists => {
             "View the user with `dwell user list`. To make changes, use `dwell user set-password`, \
-             `dwell permission set` or `dwell user remove`."
+             `dwell user set-permissions` or `dwell user remove`."
         }
         // A node that did not catch up has still been added as a learner.
-        Reason::MembershipChangeRefused => "Run `dwell cluster status` to see the current members.",
+        Reason::MembershipChangeRefused => "Run `dwell status` to see the current members.",
         Reason::PlacementRefused | Reason::NamespaceChangeRefused => {
             "Nothing was changed. Check the current state with `dwell namespace list` and `dwell cluster moves`."
         }

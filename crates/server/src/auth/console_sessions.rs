@@ -54,7 +54,7 @@ impl ConsoleSessions {
     pub fn new(access: &Access, catalog_sync: &CatalogSync, config: &Config) -> Option<ConsoleSessions> {
         let (guard, data_directory) = (access.guard.clone()?, DataDirectory::new(&config.data_dir));
         let logouts = data_directory.pending_logouts().unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read the pending logouts; check `dwell session list`");
+            tracing::error!(%error, "cannot read the pending logouts; check `dwell user session list`");
             BTreeSet::new()
         });
         guard.directory.sessions.send_modify(|cache| cache.restore_logouts(logouts.clone()));

@@ -398,7 +398,7 @@ async fn another_cluster_at_a_configured_address_is_not_taken_for_a_member() {
 }
 
 fn cluster_status_text(servers: &str) -> String {
-    let status = dwell_command().unwrap().args(["--server", servers, "cluster", "status"]).output().unwrap();
+    let status = dwell_command().unwrap().args(["--server", servers, "status"]).output().unwrap();
     assert!(status.status.success(), "{status:?}");
     String::from_utf8(status.stdout).unwrap()
 }

@@ -55,7 +55,7 @@ async fn a_namespace_can_be_created_used_updated_and_deleted() {
     assert!(shell.run_ok("namespace describe shop").await.contains("(limit 100)"));
 
     shell.run_ok("user add ada --no-password --read orders --namespace shop").await;
-    let ada = shell.query("permission list").await.into_iter().find(|user| user["user"] == "ada").unwrap();
+    let ada = shell.query("user list").await.into_iter().find(|user| user["user"] == "ada").unwrap();
     assert_eq!((&ada["read"], &ada["namespaces"]["shop"]["read"]), (&json!(""), &json!("orders")));
 
     shell.run_failing("namespace delete default", "default").await;
@@ -106,8 +106,8 @@ async fn the_node_with_the_only_replica_is_not_removed_unless_the_loss_is_accept
     shell.run_failing(&format!("cluster remove {node}"), "1 namespace(s), including `shop`, would be lost").await;
     assert_eq!(shell.query(&format!("cluster remove {node} --accept-loss")).await[0]["changed"], true);
     assert_eq!(shell.query(&format!("cluster remove {node}")).await[0]["changed"], false);
-    let is_reported = async || shell.run("cluster status --namespace shop").await.2.contains("reports no replicas of");
-    until("`cluster status` reports an error instead of an empty table", is_reported).await;
+    let is_reported = async || shell.run("status --namespace shop").await.2.contains("reports no replicas of");
+    until("`status` reports an error instead of an empty table", is_reported).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,7 +115,7 @@ async fn status_names_the_namespaces_that_lost_their_majority_even_without_a_lea
     let (cluster, shell, node) = without_the_only_replica().await;
     let shop = format!("`shop` has lost its majority (voters: {node}; missing: {node})");
     let reports = async |default: &str| {
-        let (code, printed, _) = shell.run("cluster status").await;
+        let (code, printed, _) = shell.run("status").await;
         code == Some(1) && [shop.as_str(), default, "Start the missing"].iter().all(|text| printed.contains(*text))
     };
     until("one missing node is reported", async || reports("`default` has no redundancy left").await).await;
@@ -134,8 +134,8 @@ async fn an_unavailable_namespace_is_shown_as_leaderless_not_empty() {
     let (cluster, shell, node) = without_the_only_replica().await;
     let dead_last = [node % 3 + 1, node].map(|id| cluster.node(id).unwrap().client_address());
     let dead_last = Shell { servers: dead_last.into() };
-    dead_last.run_failing("cluster status --namespace shpo", "there is no namespace `shpo`").await;
-    let (code, printed, _) = dead_last.run("cluster status --namespace shop --output json").await;
+    dead_last.run_failing("status --namespace shpo", "there is no namespace `shpo`").await;
+    let (code, printed, _) = dead_last.run("status --namespace shop --output json").await;
     let row: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!((code, &row["role"]), (Some(1), &json!("unreachable")));
     let lost = json!({ "namespace": "shop", "state": "majority_lost", "voter_ids": [node], "missing_ids": [node] });

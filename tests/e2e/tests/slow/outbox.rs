@@ -301,7 +301,7 @@ async fn a_backlog_is_published_rescheduled_and_recalled_in_a_delayed_exchange()
 async fn a_recall_of_a_held_or_received_message_is_not_reported_as_applied() {
     let mut fixture = Fixture::start().await;
     fixture.client.declare_exchange("later", ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
-    for line in ["queue declare audit", "binding add later q", "binding add later audit"] {
+    for line in ["queue declare audit", "exchange bind later q", "exchange bind later audit"] {
         fixture.shell().run_ok(line).await;
     }
     for (id, settlement) in [("failed", "--reject"), ("retrying", "--nack=1h")] {

@@ -124,7 +124,7 @@ async fn a_namespace_is_not_deleted_while_an_unreachable_node_could_serve_it() {
     let shell = Shell { servers: cluster.client_addresses() };
     let (code, _, error) = shell.run("user add ann --no-password").await;
     assert_eq!(code, Some(0), "{error}");
-    let (code, _, error) = shell.run("permission clear ann").await;
+    let (code, _, error) = shell.run("user clear-permissions ann").await;
     assert!(code == Some(3) && error.contains(&format!("not confirmed it: {}", host.id())), "{code:?} {error}");
 
     let remove = format!("cluster remove {} --accept-loss", host.id());

@@ -20,7 +20,7 @@ impl Node {
     /// Starts a node with the queue `q`, and the delayed exchange `later` that routes the key `k` to it.
     async fn start() -> Node {
         let node = Node(TestCluster::start_nodes(1, &[]).await.unwrap());
-        for line in ["queue declare q", "exchange declare later --routes-when-due", "binding add later q --key k"] {
+        for line in ["queue declare q", "exchange declare later --routes-when-due", "exchange bind later q --key k"] {
             node.run(line).await;
         }
         node

@@ -1,4 +1,4 @@
-//! `dwell cluster status`: shows the server's verdict on the cluster's health, and the status that each node reports.
+//! `dwell status`: shows the server's verdict on the cluster's health, and the status that each node reports.
 
 mod outboxes;
 mod remedy;

@@ -1,11 +1,11 @@
-//! `dwell session`: manages the sessions of the web console.
+//! `dwell user session`: manages the sessions of the web console.
 
 use clap::Subcommand;
-use dwell_client::{ConsoleSession, SessionsEnded};
+use dwell_client::{Client, ConsoleSession, SessionsEnded};
 use serde_json::{Value, json};
 
+use super::change::print_change;
 use crate::arguments::GlobalArguments;
-use crate::commands::user::print_change;
 use crate::output::{self, Listed, json_fields};
 use crate::time::format_time_ms;
 
@@ -21,7 +21,7 @@ pub enum SessionCommand {
     ///
     /// Exits with status 3 if a node has not confirmed the change.
     End {
-        /// Session ID, from `dwell session list`
+        /// Session ID, from `dwell user session list`
         session_id: String,
     },
     /// End all console sessions of a user
@@ -33,8 +33,7 @@ pub enum SessionCommand {
     },
 }
 
-pub async fn run(global: &GlobalArguments, command: SessionCommand) -> anyhow::Result<()> {
-    let client = global.client()?;
+pub async fn run(global: &GlobalArguments, client: &Client, command: SessionCommand) -> anyhow::Result<()> {
     let SessionsEnded { ended, unconfirmed_node_ids } = match command {
         SessionCommand::List { name } => {
             let mut sessions = client.list_sessions(&name.unwrap_or_default()).await?;
@@ -45,7 +44,7 @@ pub async fn run(global: &GlobalArguments, command: SessionCommand) -> anyhow::R
             let response = client.end_session(&session_id).await?;
             anyhow::ensure!(
                 response.ended > 0 || !response.unconfirmed_node_ids.is_empty(),
-                "session `{session_id}` is not open; run `dwell session list` to see the IDs"
+                "session `{session_id}` is not open; run `dwell user session list` to see the IDs"
             );
             response
         }

@@ -1,4 +1,4 @@
-//! `dwell binding`: adds, removes and lists exchange bindings.
+//! `dwell exchange bind`, `unbind` and `bindings`.
 
 use clap::{Args, Subcommand};
 use dwell_client::{Binding, Destination, HeaderType};
@@ -14,19 +14,18 @@ use crate::output::{self, Listed};
 #[derive(Debug, Subcommand)]
 pub enum BindingCommand {
     /// Add a binding from an exchange to a queue or another exchange (idempotent)
-    Add(BindingArguments),
+    Bind(BindingArguments),
     /// Remove a binding
     ///
     /// The arguments must exactly match those used to add the binding.
-    Remove {
+    Unbind {
         #[command(flatten)]
         binding: BindingArguments,
         #[command(flatten)]
         confirm: ConfirmArguments,
     },
     /// List bindings in creation order
-    #[command(visible_alias = "ls")]
-    List {
+    Bindings {
         /// List only the bindings of this exchange
         #[arg(default_value = "", hide_default_value = true)]
         exchange: String,
@@ -80,7 +79,7 @@ impl BindingArguments {
 pub async fn run(global: &GlobalArguments, command: BindingCommand) -> anyhow::Result<()> {
     let client = global.client()?;
     match command {
-        BindingCommand::Add(one) => {
+        BindingCommand::Bind(one) => {
             let binding = one.binding();
             let declared = client.bind(binding.clone()).await?;
             let state = if declared.created { "created" } else { "already exists" };
@@ -89,7 +88,7 @@ pub async fn run(global: &GlobalArguments, command: BindingCommand) -> anyhow::R
             let text = format!("binding {}: {state}", describe(&binding));
             output::print_declared(global.output, &text, value, &declared.warnings)
         }
-        BindingCommand::Remove { binding, confirm } => {
+        BindingCommand::Unbind { binding, confirm } => {
             let binding = binding.binding();
             let route = describe(&binding);
             confirm.ask(&format!("This removes the binding {route}. Messages that match no other may be lost."))?;
@@ -99,10 +98,10 @@ pub async fn run(global: &GlobalArguments, command: BindingCommand) -> anyhow::R
             value["existed"] = json!(existed);
             output::print(global.output, format!("binding {route}: {state}"), value)
         }
-        BindingCommand::List { queue: Some(queue), read, .. } => {
+        BindingCommand::Bindings { queue: Some(queue), read, .. } => {
             output::list(global.output, &read.client(global)?.list_queue_bindings(queue).await?)
         }
-        BindingCommand::List { exchange, queue: None, read } => {
+        BindingCommand::Bindings { exchange, queue: None, read } => {
             output::list(global.output, &read.client(global)?.list_bindings(exchange).await?)
         }
     }
@@ -110,7 +109,7 @@ pub async fn run(global: &GlobalArguments, command: BindingCommand) -> anyhow::R
 
 impl Listed<4> for Binding {
     const COLUMNS: [&str; 4] = ["exchange", "destination", "routing key", "headers"];
-    const EMPTY: &str = "no bindings; create one with `dwell binding add EXCHANGE QUEUE`";
+    const EMPTY: &str = "no bindings; create one with `dwell exchange bind EXCHANGE QUEUE`";
 
     fn row(&self) -> [String; 4] {
         [self.exchange.clone(), destination(self), self.routing_key.clone(), headers(self)]

@@ -1,4 +1,4 @@
-//! `dwell producer`: lists and deletes durable producers.
+//! `dwell cluster producer`: lists and deletes durable producers.
 
 use clap::Subcommand;
 use dwell_client::DurableProducer;

@@ -1,4 +1,4 @@
-//! `dwell time-zones`: shows and updates the cluster's time zone database.
+//! `dwell schedule time-zones`: shows and updates the cluster's time zone database.
 
 mod compiled;
 mod source;
