@@ -55,12 +55,12 @@ def test_every_read_of_messages_is_recorded_with_its_filter_and_count(node):
     api.post(f"/queues/{queue}/ack", {"leases": [api.receive(queue)[0]["lease"]]})
     for command, operation, count in [
         (["export", queue, "--id-prefix", "m4"], "ExportMessages", 11),
-        (["browse", queue, "--state", "ready", "--with-bodies", "--limit", "7"], "BrowseMessages", 7),
-        (["search", "--header", "n=1"], "SearchMessages", 24),
+        (["list", queue, "--state", "ready", "--with-bodies", "--limit", "7"], "BrowseMessages", 7),
+        (["list", "--header", "n=1"], "SearchMessages", 24),
         (["get", queue, "--message-id", "m9"], "GetMessage", 1),
         (["get", queue, "--message-id", "m1"], "GetHistory", 3),
-        (["attempts", queue, "--message-id", "m1"], "GetJobHistory", 3),
-        (["finished", queue], "ListFinishedJobs", 1),
+        (["get", queue, "--message-id", "m1"], "GetJobHistory", 3),
+        (["list", queue, "--state", "finished"], "ListFinishedJobs", 1),
         (["errors", queue], "ListErrorGroups", 1),
     ]:
         node.cli(*command)
@@ -208,13 +208,13 @@ def test_the_documented_queries_find_purges_and_reads(tmp_path):
                 f"publish {queue} --body x --message-id a",
                 f"publish {queue} --body x --message-id b",
                 f"publish {queue} --body x --message-id c",
-                f"receive {queue} --reject --error failed",
+                f"consume {queue} --count 1 --wait 0 --reject --error failed",
                 f"export {queue}",
                 f"recall {queue} --message-id c",
                 f"recall {queue} --state ready",
             ]:
                 node.cli("--namespace", namespace, *command.split())
-        node.cli("search", "--id-prefix", "a", "--state", "failed")
+        node.cli("list", "--id-prefix", "a", "--state", "failed")
         node.cli("errors")
         node.cli("backup", "create", "--to", f"file://{tmp_path / 'backup'}")
         (tmp_path / "node-1.log").write_text(node.log())

@@ -25,12 +25,12 @@ def test_no_command_or_log_prints_a_control_character_or_a_forged_line(tmp_path)
         node.cli("exchange", "bind", "x", "q", "--header", f"k={HOSTILE}")
 
         for command in [
-            ["browse", "q", "--state", "ready", "--with-bodies", "--with-headers"],
-            ["browse", "q", "--state", "failed"],
+            ["list", "q", "--state", "ready", "--with-bodies", "--with-headers"],
+            ["list", "q", "--state", "failed"],
             ["get", "q", "--message-id", HOSTILE],
-            ["attempts", "q", str(failed["sequence"])],
-            ["search", "--id-prefix", "a"],
-            ["finished", "q"],
+            ["get", "q", str(failed["sequence"])],
+            ["list", "--id-prefix", "a"],
+            ["list", "q", "--state", "finished"],
             ["errors", "q"],
             ["export", "q"],
             ["schedule", "describe", "s", "--json"],
@@ -40,7 +40,7 @@ def test_no_command_or_log_prints_a_control_character_or_a_forged_line(tmp_path)
                 assert "forged" in output, command
                 assert not RAW.search(output), (command, output)
         assert json.loads(node.cli("export", "q").splitlines()[0])["id"] == HOSTILE
-        assert not RAW.search(node.cli("receive", "q"))
+        assert not RAW.search(node.cli("consume", "q", "--count=1", "--wait=0"))
 
         log = node.log()
         assert not RAW.search(log)

@@ -15,7 +15,7 @@ pub mod target;
 pub mod settle;
 
 pub use self::builder::SetIfSome;
-pub use self::choice::{choice_name, one_of, one_of_matching};
+pub use self::choice::{choice_name, choices, one_of};
 pub use self::confirm::ConfirmArguments;
 pub use self::directory::local_directory;
 pub use self::global::{GLOBAL_HEADING, GlobalArguments, ReadArguments};

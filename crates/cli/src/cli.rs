@@ -5,9 +5,8 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, attempts, backup, bench, browse, cluster, completion, consume, dev, error_groups, exchange, finished, get,
-    import, man, mutate, namespace, outbox, pod, policy, publish, queue, receive, schedule, search, server,
-    test_server, timeline, transfer, user, version,
+    amqp, backup, bench, cluster, completion, consume, dev, error_groups, exchange, get, import, list, man, mutate,
+    namespace, outbox, pod, policy, publish, queue, schedule, server, test_server, timeline, transfer, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -67,9 +66,6 @@ pub enum Command {
     /// Print and acknowledge messages as they arrive
     #[command(after_help = settle::EXIT_STATUS)]
     Consume(consume::ConsumeArguments),
-    /// Print and acknowledge one batch of messages, then exit
-    #[command(after_help = settle::EXIT_STATUS)]
-    Receive(receive::ReceiveArguments),
     /// Cancel messages so that they are not delivered
     ///
     /// A message that a delayed exchange holds is recalled in its destination queue only if it has no other destination,
@@ -104,21 +100,17 @@ pub enum Command {
     /// For a message that has left the queue, shows how and when it ended, as long as the queue's history covers it.
     #[command(after_help = get::EXIT_STATUS)]
     Get(get::GetArguments),
-    /// Show every attempt of a job with its error, across dead-letter queues
-    Attempts(attempts::AttemptsArguments),
-    /// List the jobs that have left a queue, most recent first
-    Finished(finished::FinishedArguments),
     /// Group dead letters, failed messages and retries by error
     Errors(error_groups::ErrorsArguments),
-    /// List the messages in a queue without consuming them
-    Browse(browse::BrowseArguments),
-    /// Find messages in all queues and states, by ID prefix or header
+    /// Find messages by state, header, ID or due time, in one queue or in all
     ///
-    /// To change the matches, pass the same conditions and --all-queues to `dwell recall`, `reschedule` or `retry`.
-    #[command(after_help = search::EXIT_STATUS)]
-    Search(search::SearchArguments),
-    /// Count the messages that will become due in upcoming time windows
-    Forecast(browse::ForecastArguments),
+    /// Consumes nothing. With --header or --message-id-prefix, also shows the schedules that publish such messages.
+    /// Jobs that have left a queue are listed with --state finished, most recent first.
+    ///
+    /// To change the matches, pass the same conditions to `dwell recall`, `reschedule` or `retry`, with the queue or
+    /// --all-queues.
+    #[command(visible_alias = "ls", after_help = list::EXIT_STATUS)]
+    List(list::ListArguments),
     /// Show a histogram of when scheduled messages become due
     Timeline(timeline::TimelineArguments),
     /// Manage schedules that publish recurring messages
@@ -189,19 +181,14 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::Policy(command) => Box::pin(policy::run(global, command)),
         Command::Publish(arguments) => Box::pin(publish::run(global, arguments)),
         Command::Consume(arguments) => Box::pin(consume::run(global, arguments)),
-        Command::Receive(arguments) => Box::pin(receive::run(global, arguments)),
         Command::Recall(arguments) => Box::pin(mutate::recall(global, arguments)),
         Command::Reschedule(arguments) => Box::pin(mutate::reschedule(global, arguments)),
         Command::Expire(arguments) => Box::pin(mutate::expire(global, arguments)),
         Command::Retry(arguments) => Box::pin(mutate::retry(global, arguments)),
         Command::Move(arguments) => Box::pin(mutate::move_messages(global, arguments)),
-        Command::Attempts(arguments) => Box::pin(attempts::run(global, arguments)),
-        Command::Finished(arguments) => Box::pin(finished::run(global, arguments)),
         Command::Errors(arguments) => Box::pin(error_groups::run(global, arguments)),
         Command::Get(arguments) => Box::pin(get::run(global, arguments)),
-        Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),
-        Command::Search(arguments) => Box::pin(search::run(global, arguments)),
-        Command::Forecast(arguments) => Box::pin(browse::forecast(global, arguments)),
+        Command::List(arguments) => Box::pin(list::run(global, arguments)),
         Command::Timeline(arguments) => Box::pin(timeline::run(global, arguments)),
         Command::Schedule(command) => Box::pin(schedule::run(global, command)),
         Command::Version => return version::run(global.output),
@@ -314,12 +301,19 @@ mod tests {
     #[test]
     fn settle_flags_are_mutually_exclusive() {
         for way in ["", "--no-ack", "--nack", "--nack=5s", "--snooze 5s", "--reject"] {
-            assert!(parse(&format!("receive q {way}")).is_ok(), "{way}");
+            assert!(parse(&format!("consume q --wait 0 {way}")).is_ok(), "{way}");
             assert!(parse(&format!("consume q {way}")).is_ok(), "{way}");
         }
-        assert!(parse("receive q --nack --reject").is_err());
-        assert!(parse("receive q --no-ack --nack").is_err());
-        assert!(parse("receive q --snooze 5s --nack").is_err());
+        assert!(parse("consume q --nack --reject").is_err());
+        assert!(parse("consume q --no-ack --nack").is_err());
+        assert!(parse("consume q --snooze 5s --nack").is_err());
+    }
+
+    #[test]
+    fn options_that_do_not_combine_are_rejected() {
+        assert!(parse("consume q --wait 1s --consumer-id c").is_err());
+        assert!(parse("timeline q --within 1h --unit day").is_err());
+        assert!(parse("list q --id a --total").is_err());
     }
 
     #[test]
@@ -341,10 +335,10 @@ mod tests {
 
     #[test]
     fn the_output_flag_is_global() {
-        for line in ["--output json forecast q --within 1m,10m", "forecast q --within 1m --output json"] {
+        for line in ["--output json timeline q --within 1m,10m", "timeline q --within 1m --output json"] {
             assert_eq!(parse(line).unwrap().global.output, OutputFormat::Json);
         }
-        assert!(parse("forecast q --within soon").is_err());
+        assert!(parse("timeline q --within soon").is_err());
     }
 
     #[test]

@@ -121,7 +121,7 @@ mod tests {
     fn a_natural_guess_works_in_every_command() {
         for (path, command) in visible_commands(&command_line(), "dwell") {
             assert!(command.get_name() != "list" || command.get_all_aliases().any(|alias| alias == "ls"), "{path}");
-            for (name, guess) in [("message-id", "id"), ("due-at", "at"), ("span", "within")] {
+            for (name, guess) in [("message-id", "id"), ("due-at", "at")] {
                 for option in command.get_arguments().filter(|option| option.get_long() == Some(name)) {
                     assert_eq!(option.get_all_aliases(), Some(vec![guess]), "{path}");
                 }

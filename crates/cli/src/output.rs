@@ -82,9 +82,15 @@ pub fn print_declared(format: OutputFormat, text: &str, mut value: Value, warnin
 
 /// Prints a notice to standard error.
 pub fn notice(format: OutputFormat, text: &str) {
+    notice_with(format, text, json!({}));
+}
+
+/// Prints a notice to standard error. In JSON, it also has the fields of the object `details`.
+pub fn notice_with(format: OutputFormat, text: &str, mut details: Value) {
+    details["note"] = json!(text);
     match format {
         OutputFormat::Table => error_line(text),
-        OutputFormat::Json => error_line(json!({ "note": text })),
+        OutputFormat::Json => error_line(details),
     }
 }
 

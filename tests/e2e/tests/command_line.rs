@@ -177,8 +177,8 @@ async fn consume_count_limits_deliveries_and_the_last_nack_records_its_reason() 
     let (code, _, error) = shell.run("consume jobs --no-ack --count 4 --credit 2").await;
     assert!(code == Some(1) && error.contains("--count (4) must not exceed --credit (2)"), "{code:?} {error}");
 
-    assert_eq!(shell.run("receive jobs --no-ack --error unheard").await.0, Some(2));
-    assert_eq!(shell.run("receive jobs --nack --error database-down").await.0, Some(0));
+    assert_eq!(shell.run("consume jobs --count 1 --wait 0 --no-ack --error unheard").await.0, Some(2));
+    assert_eq!(shell.run("consume jobs --count 1 --wait 0 --nack --error database-down").await.0, Some(0));
     let letter = client.receive("orders", 1, Duration::ZERO).await.unwrap().remove(0);
     assert_eq!(letter.deaths[0].error, "database-down");
 }

@@ -52,7 +52,7 @@ async fn commands_work_through_a_follower_that_does_not_host_the_namespace() {
     shell.run_ok(&format!("backup create --to {}", backup.display())).await;
     shell.run_ok(&format!("namespace restore copy --from {} --source shop", backup.display())).await;
     shell.run_ok("namespace resume copy").await;
-    assert!(shell.run_ok("receive orders --namespace copy").await.contains("precious"));
+    assert!(shell.run_ok("consume orders --count 1 --wait 0 --namespace copy").await.contains("precious"));
     shell.run_ok("bench --messages 20 --producers 1 --consumers 1 --namespace shop").await;
     shell.run_ok("cluster time").await;
     shell.run_ok("cluster transfer-leader").await;

@@ -14,7 +14,7 @@ async fn a_full_queue_says_what_fills_it() {
     let shell = Shell { servers: cluster.client_addresses() };
     shell.run_ok("queue declare jobs --messages-max 3 --attempts-max 1").await;
     shell.run_ok("publish jobs --body x --message-id failed").await;
-    shell.run_ok("receive jobs --wait 30s --nack").await;
+    shell.run_ok("consume jobs --count 1 --wait 30s --nack").await;
     shell.run_ok("publish jobs --body x --delay 1h --count 2").await;
     shell.run_ok("publish jobs --body x").await;
 

@@ -40,16 +40,16 @@ async fn get_shows_errors_snoozes_and_endings_of_a_reused_id() {
     shell.run_ok("recall jobs --message-id a").await;
     let sequence = shell.query("publish jobs --body new --message-id a").await[0]["sequence"].clone();
     for settlement in ["--nack=1h --error smtp-550", "--snooze 1h"] {
-        shell.run_ok(&format!("receive jobs --wait 30s {settlement}")).await;
+        shell.run_ok(&format!("consume jobs --count 1 --wait 30s {settlement}")).await;
         let message = shell.query(&format!("get default/jobs/{sequence}")).await.remove(0);
         assert_eq!((&message["state"], &message["last_error"]), (&json!("scheduled"), &json!("smtp-550")));
         shell.run_ok("reschedule jobs --message-id a --delay 0").await;
     }
-    shell.run_ok("receive jobs --wait 30s").await;
+    shell.run_ok("consume jobs --count 1 --wait 30s").await;
     let messages = shell.query("get jobs --message-id a").await;
     let states: Vec<_> = messages.iter().map(|message| message["state"].as_str().unwrap()).collect();
     assert_eq!(states, ["recalled", "acknowledged"]);
-    let finished = shell.query("finished jobs --outcome acknowledged --limit 1").await;
+    let finished = shell.query("list jobs --state acknowledged --limit 1").await;
     assert_eq!(finished[0]["id"], "a");
     shell.run_failing("recall jobs --message-id a", "already acknowledged").await;
 }
@@ -61,10 +61,10 @@ async fn a_failed_job_is_retried_by_id_or_in_bulk() {
     shell.run_ok("publish jobs --body x --message-id a").await;
     shell.run_failing("retry jobs --message-id a", "no failed job").await;
     for line in ["retry jobs --message-id a", "retry jobs --all", "retry --all-queues --state failed"] {
-        shell.run_ok("receive jobs --wait 30s --nack").await;
-        assert_eq!(shell.query("browse jobs").await[0]["state"], "failed");
+        shell.run_ok("consume jobs --count 1 --wait 30s --nack").await;
+        assert_eq!(shell.query("list jobs").await[0]["state"], "failed");
         shell.run_ok(line).await;
-        assert_eq!(shell.query("browse jobs").await[0]["state"], "ready", "{line}");
+        assert_eq!(shell.query("list jobs").await[0]["state"], "ready", "{line}");
     }
 }
 
@@ -74,12 +74,30 @@ async fn retry_returns_dead_letters_and_says_where_they_are() {
     shell.run_ok("queue declare mail --dead-letter-routing-key jobs").await;
     shell.run_ok("publish mail --body x --id a").await;
     for selector in ["--all", "--message-id a"] {
-        shell.run_ok("receive mail --wait 30s --reject").await;
+        shell.run_ok("consume mail --count 1 --wait 30s --reject").await;
         shell.run_failing(&format!("retry mail {selector}"), &format!("`dwell retry jobs {selector}`")).await;
         shell.run_ok(&format!("retry jobs {selector}")).await;
-        assert_eq!(shell.query("browse mail").await[0]["state"], "ready", "{selector}");
+        assert_eq!(shell.query("list mail").await[0]["state"], "ready", "{selector}");
     }
     shell.run_failing("retry jobs --all", "no failed job in queue `jobs`").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_letter_is_listed_in_all_queues_and_explained_from_either_queue() {
+    let (_cluster, shell) = start("").await;
+    shell.run_ok("queue declare mail --dead-letter-routing-key jobs").await;
+    shell.run_ok("publish mail --body x --id a").await;
+    shell.run_ok("publish mail --body x --id b").await;
+    assert_eq!(shell.query("consume mail --count 2 --wait 30s --reject --error smtp-550").await.len(), 2);
+    assert!(shell.query("consume mail --wait 0").await.is_empty());
+
+    let (_, printed, notes) = shell.run("list --limit 1").await;
+    assert!(printed.contains("default/jobs/") && notes.contains("2 messages found"), "{printed}{notes}");
+
+    let origin = shell.query("get mail --id a").await.remove(0);
+    assert_eq!(origin["other_queues"]["later"][0]["queue"], "jobs");
+    let printed = shell.run_ok("get jobs --id a").await;
+    assert!(printed.contains("came from") && printed.contains("default/mail/"), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,12 +107,12 @@ async fn move_takes_failed_messages_only_on_request() {
     for is_by_sequence in [true, false] {
         let published = shell.query("publish jobs --body x --id a").await;
         let selector = if is_by_sequence { published[0]["sequence"].to_string() } else { "--state failed".to_owned() };
-        shell.run_ok("receive jobs --wait 30s --reject").await;
+        shell.run_ok("consume jobs --count 1 --wait 30s --reject").await;
         shell.run_failing("move jobs --all --to-queue review", "--state failed").await;
         shell.run_failing("move jobs --id a --to-queue review", "sequence number").await;
         shell.run_ok(&format!("move jobs {selector} --to-queue review")).await;
     }
-    assert_eq!(shell.query("browse review --state ready").await.len(), 2);
+    assert_eq!(shell.query("list review --state ready").await.len(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,7 +120,7 @@ async fn a_dry_run_predicts_the_retries_that_fit() {
     let (_cluster, shell) = start("--messages-max 3").await;
     for _ in 0..5 {
         shell.run_ok("publish jobs --body x").await;
-        shell.run_ok("receive jobs --wait 30s --reject").await;
+        shell.run_ok("consume jobs --count 1 --wait 30s --reject").await;
     }
     let predicted = shell.run_ok("retry jobs --all --dry-run").await;
     assert!(predicted.contains("3 would be retried, 2 skipped (destination queue is full"), "{predicted}");
@@ -121,10 +139,10 @@ async fn recalling_a_job_that_ran_succeeds_only_if_such_jobs_were_requested() {
         ("--reject", "queue purge jobs", 0, "1 failed"),
     ] {
         shell.run_ok("publish jobs --body x --id a --header order=42").await;
-        shell.run_ok(&format!("receive jobs --wait 30s {settlement}")).await;
+        shell.run_ok(&format!("consume jobs --count 1 --wait 30s {settlement}")).await;
         let (code, printed, error) = shell.run(line).await;
         assert!(code == Some(status) && printed.contains(text), "{line}: {code:?} {printed}{error}");
-        assert!(shell.query("browse jobs").await.is_empty(), "{line}");
+        assert!(shell.query("list jobs").await.is_empty(), "{line}");
     }
 }
 
@@ -132,14 +150,14 @@ async fn recalling_a_job_that_ran_succeeds_only_if_such_jobs_were_requested() {
 async fn a_failed_job_is_not_revived_by_a_reschedule_and_does_not_answer_for_a_newer_one() {
     let (_cluster, shell) = start("").await;
     shell.run_ok("publish jobs --body x --id a").await;
-    shell.run_ok("receive jobs --wait 30s --reject").await;
+    shell.run_ok("consume jobs --count 1 --wait 30s --reject").await;
     shell.run_failing("reschedule jobs --id a --delay 1h", "dwell retry").await;
     shell.run_ok("publish jobs --body x --id a").await;
-    shell.run_ok("receive jobs --wait 30s").await;
+    shell.run_ok("consume jobs --count 1 --wait 30s").await;
     for line in ["recall jobs --id a", "reschedule jobs --id a --delay 1h"] {
         shell.run_failing(line, "already acknowledged").await;
     }
-    assert_eq!(shell.query("browse jobs").await[0]["state"], "failed");
+    assert_eq!(shell.query("list jobs").await[0]["state"], "failed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -163,7 +181,7 @@ async fn a_held_message_with_several_destinations_is_skipped_with_the_command_th
     }
     shell.run_ok("exchange unbind x audit").await;
     shell.run_ok("recall jobs --id a").await;
-    assert!(shell.query("browse x@delayed").await.is_empty());
+    assert!(shell.query("list x@delayed").await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,7 +189,7 @@ async fn revoking_a_lease_has_its_own_exit_status() {
     let (_cluster, shell) = start("--lease-timeout 1h").await;
     for line in ["recall jobs --message-id a --revoke", "queue purge jobs --revoke"] {
         shell.run_ok("publish jobs --body x --message-id a").await;
-        shell.run_ok("receive jobs --wait 30s --no-ack").await;
+        shell.run_ok("consume jobs --count 1 --wait 30s --no-ack").await;
         let (code, printed, error) = shell.run(line).await;
         assert!(code == Some(3) && printed.contains("revoked"), "{line}: {code:?} {printed}{error}");
     }
@@ -190,7 +208,7 @@ async fn an_update_keeps_the_rest_of_a_limit_and_can_clear_it() {
     shell.run_ok("queue update jobs --rate-limit none --history none").await;
     assert!(shell.query("queue describe jobs").await[0]["settings"]["rate_limit"].is_null());
     shell.run_failing("get jobs --message-id a", "history is disabled").await;
-    shell.run_failing("finished jobs", "records no history").await;
+    shell.run_failing("list jobs --state finished", "records no history").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,9 +223,9 @@ async fn an_id_is_found_with_or_without_its_queue() {
     assert_eq!(states, ["scheduled", "recalled"]);
     shell.run_failing("get --id c", "no record").await;
     for (options, count) in [("--id a", 1), ("--id a --state ready", 0), ("--id c", 0)] {
-        assert_eq!(shell.query(&format!("browse jobs {options}")).await.len(), count, "{options}");
+        assert_eq!(shell.query(&format!("list jobs {options}")).await.len(), count, "{options}");
     }
-    shell.run_failing("browse nowhere --id a", "nowhere").await;
+    shell.run_failing("list nowhere --id a", "nowhere").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,14 +5,14 @@ use dwell_proto::enums::ApiEnum;
 
 /// Returns a parser for the values of `E`. Their comments in the proto are the help.
 pub fn one_of<E: ApiEnum>() -> impl TypedValueParser<Value = E> {
-    one_of_matching(|_: E| true)
+    PossibleValuesParser::new(choices(|_: E| true))
+        .map(|name| E::from_public_name(&name.replace('-', "_")).unwrap_or_default())
 }
 
-/// Like [`one_of`], but accepts only the values that pass `filter`.
-pub fn one_of_matching<E: ApiEnum>(filter: fn(E) -> bool) -> impl TypedValueParser<Value = E> {
-    let choices =
-        E::VALUES.iter().filter(|it| filter(it.value)).map(|it| PossibleValue::new(it.dashed).help(help(it.doc)));
-    PossibleValuesParser::new(choices).map(|name| E::from_public_name(&name.replace('-', "_")).unwrap_or_default())
+/// Returns the values of `E` that pass `filter`, with their help.
+pub fn choices<E: ApiEnum>(filter: fn(E) -> bool) -> Vec<PossibleValue> {
+    let values = E::VALUES.iter().filter(|choice| filter(choice.value));
+    values.map(|choice| PossibleValue::new(choice.dashed).help(help(choice.doc))).collect()
 }
 
 /// Returns the name that `value` has on the command line, or `None` if it is unspecified.

@@ -7,7 +7,7 @@ use dwell_client::{Delivery, Error};
 
 use crate::time::parse_duration;
 
-/// The "Exit status" help text for `dwell consume` and `dwell receive`.
+/// The "Exit status" help text for `dwell consume`.
 pub const EXIT_STATUS: &str = "\
 Exit status:
   1  A printed message could not be acknowledged, requeued or rejected, and may be redelivered";
@@ -17,7 +17,7 @@ Exit status:
 pub struct SettleArguments {
     /// Do not acknowledge messages
     ///
-    /// `dwell consume` requeues the messages on exit. `dwell receive` leaves them leased until their leases expire.
+    /// The messages are requeued on exit. With --wait, they stay leased until their leases expire.
     #[arg(long, conflicts_with_all = ["nack", "reject", "error"])]
     pub no_ack: bool,
     /// Requeue messages to be retried after DELAY (or after the queue's backoff, if DELAY is omitted)
@@ -28,7 +28,7 @@ pub struct SettleArguments {
     #[arg(long, value_name = "DELAY", value_parser = parse_duration)]
     #[arg(conflicts_with_all = ["no_ack", "nack", "reject", "error"])]
     snooze: Option<Duration>,
-    /// Reject messages, sending them to the queue's dead-letter destination
+    /// Reject messages, so that they become failed jobs without further attempts
     #[arg(long, group = "failure")]
     reject: bool,
     /// Error to record for --nack or --reject, shown by `dwell get` (truncated to 1,024 bytes)

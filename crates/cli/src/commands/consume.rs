@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use clap::Args;
 use dwell_client::{ConsumeOptions, Consumer, Delivery, Error};
 use dwell_http::resources;
+use futures::future::join_all;
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -16,6 +17,9 @@ use crate::output::render::deaths_text;
 use crate::output::{self, OutputFormat};
 use crate::process::signals::shutdown_signal;
 use crate::time::{format_time_ms, parse_duration, since_epoch_ms};
+
+/// The largest number of messages that one poll can lease.
+const BATCH_MAX: u32 = 1000;
 
 #[derive(Debug, Args)]
 pub struct ConsumeArguments {
@@ -29,6 +33,12 @@ pub struct ConsumeArguments {
     /// Use this instead of piping to `head`, which can discard messages that have already been acknowledged.
     #[arg(long)]
     count: Option<u64>,
+    /// Exit when no message has arrived for this long (up to 60s; 0 takes only what is ready) [default: keep waiting]
+    ///
+    /// The command then polls instead of attaching as a consumer, so the queue's --lease-timeout limits each lease.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(conflicts_with_all = ["consumer_id", "session_timeout"])]
+    wait: Option<Duration>,
     #[command(flatten)]
     settle: SettleArguments,
     /// Consumer ID, used to resume the session after a disconnect
@@ -47,6 +57,10 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
             "with --no-ack, --count ({count}) must not exceed --credit ({credit}); raise --credit or lower --count"
         );
     }
+    if let Some(wait) = arguments.wait {
+        return poll(global, &arguments, wait).await;
+    }
+
     // Lease no more than `--count` messages, so that the remaining messages stay available to other consumers.
     let wanted = u32::try_from(arguments.count.unwrap_or(u64::MAX)).unwrap_or(u32::MAX).max(1);
     let credit = arguments.credit.min(wanted);
@@ -54,7 +68,7 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
     options.reconnect_forever = global.timeout.is_none();
     options.consumer_id = arguments.consumer_id.clone();
     let mut consumer = global.streaming_client()?.consume(&arguments.queue, options).await?;
-    let mut unsettled = Unsettled { output: global.output, messages: 0, reason: None, kept: Vec::new() };
+    let mut unsettled = Unsettled::new(global.output);
     let result = print_all(global, &arguments, &mut consumer, &mut unsettled).await;
     let closed = consumer.close().await;
     // If the consumer was replaced or deleted, closing it can fail too. Prefer the original error, because it is the
@@ -63,6 +77,44 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
         result?;
     }
     closed?;
+    unsettled.into_result()
+}
+
+/// Prints and settles batches of messages, until `--count` is reached or none arrives within `wait`.
+async fn poll(global: &GlobalArguments, arguments: &ConsumeArguments, wait: Duration) -> anyhow::Result<()> {
+    let client = global.client()?;
+    // Without acks, the credit is never returned.
+    let unacknowledged_max = arguments.settle.no_ack.then_some(u64::from(arguments.credit));
+    let wanted = arguments.count.or(unacknowledged_max).unwrap_or(u64::MAX);
+
+    let mut unsettled = Unsettled::new(global.output);
+    let mut received = 0;
+    while received < wanted {
+        let left = u32::try_from(wanted - received).unwrap_or(u32::MAX);
+        let deliveries = client.receive(&arguments.queue, left.min(arguments.credit).min(BATCH_MAX), wait).await?;
+        if deliveries.is_empty() {
+            break;
+        }
+        received += deliveries.len() as u64;
+
+        // A message that could not be printed is not settled, so it is redelivered when its lease ends.
+        let mut settling = Vec::new();
+        let printed = deliveries.iter().try_for_each(|delivery| {
+            print(global.output, delivery)?;
+            settling.push(arguments.settle.settle(delivery));
+            anyhow::Ok(())
+        });
+        for settled in join_all(settling).await {
+            unsettled.record(settled);
+        }
+        if printed.is_err() {
+            return unsettled.into_result().and(printed);
+        }
+    }
+
+    if received == 0 && global.output == OutputFormat::Table {
+        output::line("no messages are ready")?;
+    }
     unsettled.into_result()
 }
 
@@ -78,6 +130,10 @@ struct Unsettled {
 }
 
 impl Unsettled {
+    fn new(output: OutputFormat) -> Unsettled {
+        Unsettled { output, messages: 0, reason: None, kept: Vec::new() }
+    }
+
     /// Records the result of an ack, nack or reject. A failure is reported immediately, because the command may run for
     /// a long time.
     fn record(&mut self, settled: Result<(), Error>) {
@@ -151,7 +207,7 @@ async fn print_all(
 }
 
 /// Prints a delivery.
-pub fn print(format: OutputFormat, delivery: &Delivery) -> anyhow::Result<()> {
+fn print(format: OutputFormat, delivery: &Delivery) -> anyhow::Result<()> {
     let handle = &delivery.handle;
     let message = &delivery.message;
     let received_at_ms = since_epoch_ms(delivery.received_at);

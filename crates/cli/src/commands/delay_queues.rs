@@ -33,7 +33,7 @@ pub async fn note_uncounted(format: OutputFormat, client: &Client, queue: &str) 
         parts.push(format!("and {} more", delay_queues.len() - NAMED_MAX));
     }
     let parts = parts.join(", ");
-    let command = format!("dwell browse {}", first.name);
+    let command = format!("dwell list {}", first.name);
     output::notice(format, &format!("messages in delay queues are not counted as due: {parts}; run `{command}`"));
     Ok(())
 }

@@ -1,14 +1,17 @@
 //! `dwell get`: shows messages with their history, even after they have left the queue.
 
-pub(super) mod render;
+pub(super) mod event;
+mod other_queues;
+mod render;
 mod search;
 
 use std::collections::BTreeMap;
 
 use clap::Args;
-use dwell_client::{Error, Handle, History, HistoryEvent, StoredMessage};
+use dwell_client::{Client, Error, Handle, History, HistoryEvent, StoredMessage};
 use futures::{Stream, StreamExt as _, stream};
 
+use self::other_queues::OtherQueues;
 use self::render::Report;
 use super::delay_queues;
 use crate::arguments::{GlobalArguments, ReadArguments, target};
@@ -22,7 +25,7 @@ Exit status:
 
 #[derive(Debug, Args)]
 pub struct GetArguments {
-    /// Queue name, or a message handle as printed by `dwell publish` [default: with --message-id, all queues]
+    /// Any queue that the job has been in, or a message handle as printed by `dwell publish` [default: with --message-id, all queues]
     #[arg(value_name = "QUEUE|HANDLE", required_unless_present = "message_id")]
     queue: Option<String>,
     /// Sequence number of the message
@@ -49,18 +52,19 @@ pub async fn run(global: &GlobalArguments, arguments: GetArguments) -> anyhow::R
             if index > 0 && global.output == OutputFormat::Table {
                 output::line("")?;
             }
-            show(global, queue, client.messages_by_id(queue, id), client.history(queue, id)).await?;
+            show(global, &client, queue, client.messages_by_id(queue, id), client.history(queue, id)).await?;
         }
         return Ok(());
     }
     let handle = target::handle(global.namespace(), &queue.unwrap_or_default(), sequence.as_ref())?;
     let stored = stream::iter([client.get_message(&handle).await]);
-    show(global, &handle.queue, stored, client.history_by_handle(&handle)).await
+    show(global, &client, &handle.queue, stored, client.history_by_handle(&handle)).await
 }
 
 /// Prints the stored messages and those that only the history knows, in sequence order.
 async fn show(
     global: &GlobalArguments,
+    client: &Client,
     queue: &str,
     mut stored: impl Stream<Item = Result<StoredMessage, Error>> + Unpin,
     history: impl Future<Output = Result<History, Error>>,
@@ -89,8 +93,11 @@ async fn show(
     loop {
         let oldest = next.iter().map(sequence_of).chain(recorded.keys().next().copied()).min();
         let Some(sequence) = oldest else { return Ok(()) };
+        let handle = Handle { namespace: global.namespace().to_owned(), queue: queue.to_owned(), sequence };
+        let other_queues = OtherQueues::new(client.job_history(&handle).await?, &handle);
         let report = Report {
-            handle: Handle { namespace: global.namespace().to_owned(), queue: queue.to_owned(), sequence },
+            handle,
+            other_queues,
             stored: next.take_if(|stored| sequence_of(stored) == sequence),
             events: recorded.remove(&sequence).unwrap_or_default(),
             history: &history,

@@ -44,9 +44,8 @@ pub async fn mention(
         output::notice(global.output, &text);
     }
     if !page.next_page_token.is_empty() {
-        let text = format!(
-            "only the first {RECALL_SCHEDULES_MAX} matching schedules were checked; see `dwell search --limit`"
-        );
+        let text =
+            format!("only the first {RECALL_SCHEDULES_MAX} matching schedules were checked; see `dwell list --limit`");
         output::notice(global.output, &text);
     }
     Ok(())

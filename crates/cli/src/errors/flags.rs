@@ -27,7 +27,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("history.retention_ms", "--history-retention"),
     ("horizons_ms", "--within"),
     ("message_id", "--id"),
-    ("outcomes", "--outcome"),
+    ("outcomes", "--state"),
     ("push", "--push-url"),
     ("push.concurrency", "--push-concurrency"),
     ("push.format", "--push-format"),
@@ -41,7 +41,6 @@ const RENAMED: &[(&str, &str)] = &[
     ("rate_limit.burst", "--rate-burst"),
     ("routing_key", "--key"),
     ("routing_key", "--queue"),
-    ("span_ms", "--within"),
 ];
 
 /// Words an error about a field with the field's flag. `words` holds the command-line arguments.
@@ -100,7 +99,7 @@ mod tests {
             ("settings.backoff.base_ms", "queue declare q --backoff fixed --backoff-base 20y", "--backoff-base"),
             ("definition.dates.at_ms[0]", "schedule preview --at 5", "--at"),
             ("time.due_at_ms", "reschedule q 7 --at 5", "--at"),
-            ("messages_max", "receive q --messages-max 5000", "--messages-max"),
+            ("wait_ms", "consume q --wait 5m", "--wait"),
             ("messages[0].routing_key", "publish q", "queue"),
             ("messages[0].routing_key", "publish --exchange x --routing-key k", "--routing-key"),
             ("definition.message.routing_key", "schedule declare s --queue q", "--queue"),

@@ -34,14 +34,14 @@ fn for_category(error: &Error) -> Option<&'static str> {
              the cluster has a leader. To send a large message over a slow link, raise --timeout."
         }
         Error::Unknown(_) => {
-            "Before retrying, check the result with `dwell queue describe QUEUE`, `dwell browse QUEUE` or \
+            "Before retrying, check the result with `dwell queue describe QUEUE`, `dwell list QUEUE` or \
              `dwell schedule describe SCHEDULE`."
         }
         Error::ResourceExhausted(_) => "A limit was reached. Retry later, consume some messages, or raise the limit.",
         Error::Displaced => "To run both consumers, use a different --consumer-id or omit it.",
         Error::LeaseLost => {
-            "Unless it was recalled, the message will be redelivered. `dwell receive` must acknowledge within the \
-             queue's lease timeout. A consumer must acknowledge before it disconnects, and within the queue's work \
+            "Unless it was recalled, the message will be redelivered. `dwell consume --wait` must acknowledge within \
+             the queue's lease timeout. A consumer must acknowledge before it disconnects, and within the queue's work \
              timeout, if set."
         }
         Error::Tls(_) => {
@@ -64,7 +64,7 @@ fn for_category(error: &Error) -> Option<&'static str> {
 
 fn for_reason(reason: Reason) -> Option<&'static str> {
     Some(match reason {
-        Reason::MessageNotFound => "Run `dwell browse QUEUE` to list the messages in a queue.",
+        Reason::MessageNotFound => "Run `dwell list QUEUE` to list the messages in a queue.",
         Reason::NodeNotFound => {
             "Run `dwell status` to list the members. Add --namespace to list a namespace's replicas."
         }

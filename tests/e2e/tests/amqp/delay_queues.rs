@@ -38,14 +38,16 @@ async fn commands_on_a_work_queue_name_its_delay_queues() {
         let remedy = format!("`dwell recall {name} --header ");
         shell.run_failing("recall work --state scheduled --header customer=7", &remedy).await;
         let later_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 3_600_000;
-        shell.run_failing(&format!("recall work --due-from {later_ms}"), &format!("`dwell browse {name}`")).await;
+        shell.run_failing(&format!("recall work --due-from {later_ms}"), &format!("`dwell list {name}`")).await;
         shell.run_failing(&format!("retry {name} --all"), &format!("`dwell expire {name} --all`")).await;
         shell.run_failing("get work --message-id m", &format!("`dwell get {name} --message-id m`")).await;
-        for command in ["forecast work --within 2h", "timeline work", "timeline"] {
+        for command in ["timeline work --within 2h", "timeline work", "timeline"] {
             let notes = notes(&shell, command).await;
             assert!(notes.contains(&format!("`{name}` holds 1 message")), "{command}: {notes}");
         }
-        for command in ["forecast other", "recall other --header customer=7", "recall work --header customer=8"] {
+        for command in
+            ["timeline other --within 2h", "recall other --header customer=7", "recall work --header customer=8"]
+        {
             assert!(!notes(&shell, command).await.contains(name), "{command}");
         }
         assert_eq!(shell.query(&format!("queue describe {name}")).await[0]["health"]["status"], "healthy");

@@ -27,7 +27,7 @@ async fn an_export_from_an_incomplete_replica_says_so() {
     replicate("earlier").await;
     client.create_snapshot(&cluster.node(1).unwrap().client_address()).await.unwrap();
     replicate("later").await;
-    let export = format!("browse {QUEUE} --stale --with-bodies");
+    let export = format!("list {QUEUE} --stale --with-bodies");
     let (code, printed, error) = Shell { servers: cluster.client_addresses() }.run(&export).await;
     assert!(code == Some(0) && printed.contains("later"), "{code:?} {printed} {error}");
     cluster.kill_all().await.unwrap();

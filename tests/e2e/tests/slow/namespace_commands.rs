@@ -74,7 +74,7 @@ async fn draining_a_node_moves_its_replica_and_messages() {
     let placement = &shell.query("cluster moves").await[0];
     let drained = placement["nodes"].as_array().unwrap().iter().find(|one| one["node_id"] == node).unwrap();
     assert_eq!((&drained["draining"], &drained["replicas"]), (&json!(true), &json!(0)));
-    assert!(shell.run_ok("receive orders --namespace shop").await.contains("moved"));
+    assert!(shell.run_ok("consume orders --count 1 --wait 0 --namespace shop").await.contains("moved"));
 
     shell.run_ok(&format!("cluster drain {node} --cancel")).await;
     assert!(!shell.run_ok("cluster moves").await.contains("draining"));
@@ -191,5 +191,5 @@ async fn virtual_hosts_are_imported_as_namespaces_with_their_permissions() {
     let uri = format!("amqp://guest:guest@{}/%2fshop", cluster.nodes()[0].amqp_address());
     let moved = shell.run_ok(&format!("{import} --drain {uri} --namespace mail")).await;
     assert!(moved.contains("orders: 1 message moved"), "{moved}");
-    assert!(shell.run_ok("receive orders --namespace mail").await.contains("old"));
+    assert!(shell.run_ok("consume orders --count 1 --wait 0 --namespace mail").await.contains("old"));
 }

@@ -306,7 +306,7 @@ async fn a_recall_of_a_held_or_received_message_is_not_reported_as_applied() {
     }
     for (id, settlement) in [("failed", "--reject"), ("retrying", "--nack=1h")] {
         fixture.shell().run_ok(&format!("publish q --body x --id {id}")).await;
-        fixture.shell().run_ok(&format!("receive q --wait 30s {settlement}")).await;
+        fixture.shell().run_ok(&format!("consume q --count 1 --wait 30s {settlement}")).await;
     }
     fixture.sql("INSERT INTO dwell.outbox (exchange, delay, message_id) VALUES ('later', '1 day', 'held')");
     fixture.sql(&insert("q", "recall held, reschedule held, recall failed, recall retrying"));

@@ -56,7 +56,7 @@ async fn record() {
 async fn start_and_check(node: &Fresh) {
     node.start().await;
     let shell = Shell { servers: node.cluster.client_addresses() };
-    let messages = shell.query("--namespace shop browse orders --with-bodies").await;
+    let messages = shell.query("--namespace shop list orders --with-bodies").await;
     let found: Vec<String> = messages.iter().map(|message| message["body"].as_str().unwrap().to_owned()).collect();
     assert_eq!(found, bodies());
     shell.run_ok("--namespace shop publish orders --body new").await;

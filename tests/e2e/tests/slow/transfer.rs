@@ -128,7 +128,7 @@ async fn an_export_keeps_a_zero_ttl_and_cc_keys_but_hides_bcc_keys() {
 async fn superseded_messages_are_not_exported() {
     let node = Node::start().await;
     node.run("publish q --id leased --body leased-v1").await;
-    node.run("receive q --no-ack").await;
+    node.run("consume q --count 1 --wait 0 --no-ack").await;
     node.run("publish q --id leased --body leased-v2 --on-conflict replace").await;
     node.run("publish --exchange later --key k --id held --body held-v1 --delay 2h").await;
     node.run("publish q --id held --body held-v2 --on-conflict replace --delay 1h").await;
@@ -147,7 +147,7 @@ async fn running_ttls_keep_their_deadlines_without_becoming_fixed() {
     let exported = node.export("source").await;
     node.import("copy", &exported).await.unwrap();
     let expiries = async |queue: &str| -> Vec<Value> {
-        let listed = node.run(&format!("browse {queue} --json")).await;
+        let listed = node.run(&format!("list {queue} --json")).await;
         listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["expires_at"].take()).collect()
     };
     assert_eq!(expiries("copy").await, expiries("source").await);
@@ -170,7 +170,7 @@ async fn a_group_keeps_its_order_behind_a_retry() {
     let node = Node::start().await;
     let messages = ["a", "b", "c"].map(|body| json!({ "body": body, "group": "g" }));
     node.import("q", &messages).await.unwrap();
-    node.run("receive q --nack=1h").await;
+    node.run("consume q --count 1 --wait 0 --nack=1h").await;
     node.run("queue declare copy").await;
     node.import("copy", &node.export("q").await).await.unwrap();
     assert_eq!(bodies(&node.export("copy").await), ["a", "b", "c"]);

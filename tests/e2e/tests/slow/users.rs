@@ -171,11 +171,11 @@ async fn a_search_and_a_recall_name_the_matching_schedules_that_the_user_may_bro
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         ["invoice", "remote", "resting", "stranger"].into_iter().filter(|name| text.contains(name)).collect::<Vec<_>>()
     };
-    assert_eq!(named("search --header customer=42").await, ["invoice", "remote", "resting"]);
-    assert_eq!(named("search q --header customer=42 --json").await, ["invoice", "resting"]);
-    assert_eq!(named("search --header customer=42 --limit 1").await, ["invoice"]);
-    assert_eq!(named("search --header dwell-schedule=stranger").await, ["stranger"]);
-    assert!(named("search --id-prefix order").await.is_empty());
+    assert_eq!(named("list --header customer=42").await, ["invoice", "remote", "resting"]);
+    assert_eq!(named("list q --header customer=42 --json").await, ["invoice", "resting"]);
+    assert_eq!(named("list --header customer=42 --limit 1").await, ["invoice"]);
+    assert_eq!(named("list --header dwell-schedule=stranger").await, ["stranger"]);
+    assert!(named("list --id-prefix order").await.is_empty());
     assert_eq!(named("recall --all-queues --header customer=42").await, ["invoice", "remote"]);
 
     let permission = Permission { view: ".*".into(), browse: "remote".into(), ..Permission::default() };

@@ -7,6 +7,8 @@ use dwell_http::resources;
 use dwell_proto::enums::ApiEnum as _;
 use serde_json::{Value, json};
 
+use super::event::{event_lines, event_text};
+use super::other_queues::OtherQueues;
 use crate::output::render::{handle_text, stored_rows, value_name};
 use crate::output::{body_text, json_fields};
 use crate::time::format_time_ms;
@@ -37,6 +39,7 @@ pub struct Report<'a> {
     /// The events in `history` that concern this message, oldest first.
     pub events: Vec<&'a HistoryEvent>,
     pub history: &'a History,
+    pub other_queues: OtherQueues,
 }
 
 impl Report<'_> {
@@ -50,19 +53,28 @@ impl Report<'_> {
             let printable = |text: &str| body_text(text.replace('\t', "    ").as_bytes());
             rows.push(("last error", printable(error)));
             rows.extend((!worker.is_empty()).then(|| ("worker", printable(worker))));
-            rows.extend(
-                std::iter::once("stack trace").chain(std::iter::repeat("")).zip(stack_trace.lines().map(printable)),
-            );
+            rows.extend(labeled("stack trace", stack_trace.lines().map(printable)));
         }
-        let lines = self.gap().into_iter().chain(self.events.iter().copied().map(event_text));
-        rows.extend(std::iter::once("history").chain(std::iter::repeat("")).zip(lines));
-        let has_moved =
-            |event: &HistoryEvent| event.kind() == Kind::Moved || event.disposition() == Disposition::DeadLettered;
-        let mut deaths = self.stored.iter().flat_map(|stored| &stored.deaths);
-        if deaths.any(|death| death.queue != self.handle.queue) || self.ending().is_some_and(has_moved) {
-            rows.push(("see also", format!("dwell attempts {}", handle_text(&self.handle))));
-        }
+
+        rows.extend(labeled("came from", self.other_queues.earlier_lines()));
+        rows.extend(labeled("history", self.history_lines()));
+        rows.extend(labeled("went to", self.other_queues.later_lines()));
+        rows.extend(labeled("note", self.other_queues.truncation()));
         rows
+    }
+
+    /// Returns the events, each with its stack trace unless that is the one of the last error.
+    fn history_lines(&self) -> Vec<String> {
+        let shown_trace = self.last_failure().map(|[_, _, stack_trace]| stack_trace);
+        let mut lines: Vec<String> = self.gap().into_iter().collect();
+        for event in &self.events {
+            if shown_trace == Some(event.stack_trace.as_str()) {
+                lines.push(event_text(event));
+            } else {
+                lines.extend(event_lines(event));
+            }
+        }
+        lines
     }
 
     pub fn to_json(&self) -> Value {
@@ -74,6 +86,7 @@ impl Report<'_> {
         value["last_error"] = json!(self.last_failure().map(|[error, ..]| error));
         let events: Vec<Value> = self.events.iter().copied().map(event_json).collect();
         value["history"] = json_fields!(self.history => enabled, complete, since_ms, truncated; "events": events);
+        value["other_queues"] = self.other_queues.to_json();
         value
     }
 
@@ -121,6 +134,11 @@ impl Report<'_> {
     }
 }
 
+/// Returns a row for each line. Only the first has the label.
+fn labeled(label: &'static str, lines: impl IntoIterator<Item = String>) -> Vec<(&'static str, String)> {
+    std::iter::once(label).chain(std::iter::repeat("")).zip(lines).collect()
+}
+
 /// Removes the replaced messages from `recorded` if there are many, and returns a summary of them.
 pub fn summarize_replaced(recorded: &mut BTreeMap<u64, Vec<&HistoryEvent>>, truncated: bool) -> Option<String> {
     let endings = recorded.values().filter_map(|events| events.last().copied());
@@ -149,30 +167,6 @@ fn coverage(history: &History) -> String {
     format!("history covers the time since {since} (by default, for messages with an ID)")
 }
 
-pub fn disposition_text(event: &HistoryEvent) -> Option<&'static str> {
-    match event.disposition() {
-        Disposition::Unspecified => None,
-        Disposition::DeadLettered => Some("dead-lettered"),
-        Disposition::Retained => Some("retained until it can be routed"),
-        Disposition::Lost if event.kind() == Kind::Routed => Some("reached no queue"),
-        Disposition::Lost => Some("dead letter lost"),
-        Disposition::Failed => Some("kept as failed"),
-    }
-}
-
-pub fn event_text(event: &HistoryEvent) -> String {
-    let details = [
-        (!event.user.is_empty()).then(|| format!(" by {}", body_text(event.user.as_bytes()))),
-        (event.attempt > 0).then(|| format!(", attempt {}", event.attempt)),
-        (!event.worker.is_empty()).then(|| format!(", worker {}", body_text(event.worker.as_bytes()))),
-        (event.due_at_ms > 0).then(|| format!(", due {}", format_time_ms(event.due_at_ms))),
-        disposition_text(event).map(|text| format!(", {text}")),
-        (!event.error.is_empty()).then(|| format!(": {}", body_text(event.error.as_bytes()))),
-    ];
-    let details: String = details.into_iter().flatten().collect();
-    format!("{}  {}{details}", format_time_ms(event.at_ms), value_name(event.kind()).replace('_', " "))
-}
-
 fn event_json(event: &HistoryEvent) -> Value {
     json_fields! {
         event => at_ms, attempt, due_at_ms, error, stack_trace, worker, user;
@@ -196,7 +190,13 @@ mod tests {
     }
 
     fn report(history: &History) -> Report<'_> {
-        Report { handle: Handle::default(), stored: None, events: history.events.iter().collect(), history }
+        Report {
+            handle: Handle::default(),
+            stored: None,
+            events: history.events.iter().collect(),
+            history,
+            other_queues: OtherQueues::default(),
+        }
     }
 
     #[test]
@@ -230,6 +230,17 @@ mod tests {
             assert!(event_text(&history.events[0]).contains(text));
             assert_eq!(report(&history).ending().is_some(), is_final);
         }
+    }
+
+    #[test]
+    fn each_stack_trace_is_shown_once() {
+        let mut history = history(&[(Kind::Failed, "a"), (Kind::Failed, "b")]);
+        history.events[0].stack_trace = "first frame".to_owned();
+        history.events[1].stack_trace = "second frame".to_owned();
+
+        let rows = report(&history).rows();
+        let frames: Vec<&str> = rows.iter().map(|row| row.1.trim()).filter(|text| text.ends_with("frame")).collect();
+        assert_eq!(frames, ["second frame", "first frame"]);
     }
 
     #[test]

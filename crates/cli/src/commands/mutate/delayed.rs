@@ -83,7 +83,7 @@ async fn find(
         };
         // No command selects by the time at which a job leaves its delay queue.
         let advice = if concerns_due_time {
-            format!("; their due times in `{queue}` may match, so check them with {}", invocation.browse(&name))
+            format!("; their due times in `{queue}` may match, so check them with {}", invocation.list(&name))
         } else {
             invocation.for_delay_queue(&name)
         };

@@ -68,10 +68,7 @@ pub fn check_complete(progress: &MutationProgress, invocation: &Invocation) -> a
         "skipped {} from which you may not recall, or that this filter needs you to browse",
         output::plural(queues_denied, "queue")
     );
-    ensure!(
-        !progress.may_be_incomplete,
-        "messages that moved or were replaced may have been missed; run `dwell search`"
-    );
+    ensure!(!progress.may_be_incomplete, "messages that moved or were replaced may have been missed; run `dwell list`");
     ensure!(not_found == 0, "{} could not be found; run `dwell get` to see why", output::plural(not_found, "message"));
     Ok(())
 }

@@ -34,8 +34,8 @@ impl Invocation {
     }
 
     /// Returns the command line that lists the messages in `queue`, in backticks.
-    pub fn browse(&self, queue: &str) -> String {
-        self.command("browse", queue, [])
+    pub fn list(&self, queue: &str) -> String {
+        self.command("list", queue, [])
     }
 
     /// Returns the advice for the results that name a holding queue, or an empty string if there are none.

@@ -22,7 +22,7 @@ pub struct ScopeArguments {
     #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with_all = ["all", "conditions"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub message_id: Option<String>,
-    /// Select matching messages in all queues, as `dwell search` finds them
+    /// Select matching messages in all queues, as `dwell list` finds them
     #[arg(long, conflicts_with = "queue")]
     pub all_queues: bool,
 }
