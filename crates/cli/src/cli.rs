@@ -20,45 +20,10 @@ pub struct Arguments {
     pub command: Command,
 }
 
-/// The top-level subcommands.
+/// The top-level subcommands. Each one that is not hidden has a place in `help::groups`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a node
-    ///
-    /// With no flags, runs a single-node cluster that stores its data in ./dwell-data.
-    ///
-    /// Flags take precedence over `DWELL_*` environment variables (such as DWELL_DATA_DIR), and both take precedence
-    /// over the configuration file.
-    Server(server::ServerArguments),
-    /// Run and manage nodes in a Kubernetes StatefulSet
-    #[command(subcommand)]
-    Pod(pod::PodCommand),
-    /// Run a local cluster for development
-    Dev(dev::DevArguments),
-    /// Run a throwaway node with a manual clock, for tests
-    ///
-    /// Listens on free loopback ports, prints its addresses when it is ready, and deletes its data on exit. Each
-    /// namespace has its own clock, which stays paused until `dwell cluster time advance` moves it.
-    TestServer(test_server::TestServerArguments),
-    /// Run a standalone AMQP 0-9-1 gateway for RabbitMQ clients
-    ///
-    /// Nodes can also accept AMQP connections directly; see `dwell server --amqp-address`.
-    Amqp(amqp::AmqpArguments),
-    /// Manage namespaces
-    ///
-    /// Each namespace has its own queues and its own leader.
-    #[command(subcommand)]
-    Namespace(namespace::NamespaceCommand),
-    /// Manage queues
-    #[command(subcommand)]
-    Queue(queue::QueueCommand),
-    /// Manage exchanges
-    #[command(subcommand)]
-    Exchange(exchange::ExchangeCommand),
-    /// Manage policies, which apply settings to queues and exchanges by name
-    #[command(subcommand)]
-    Policy(policy::PolicyCommand),
-    /// Publish messages
+    /// Publish messages, to be delivered now, after a delay or at a given time
     ///
     /// Without --body or --file, publishes one message for each line of standard input.
     #[command(after_help = publish::EXIT_STATUS)]
@@ -66,7 +31,38 @@ pub enum Command {
     /// Print and acknowledge messages as they arrive
     #[command(after_help = settle::EXIT_STATUS)]
     Consume(consume::ConsumeArguments),
-    /// Cancel messages so that they are not delivered
+    /// Publish recurring messages, by cron expression or interval
+    #[command(subcommand)]
+    Schedule(schedule::ScheduleCommand),
+    /// Publish, reschedule and recall from PostgreSQL transactions
+    ///
+    /// Applies each committed row of the outbox table once. Additional relays for the same table stand by.
+    Outbox(outbox::OutboxArguments),
+    /// Find messages by state, header, ID or due time, in one queue or in all
+    ///
+    /// Consumes nothing. With --header or --message-id-prefix, also shows the schedules that publish such messages.
+    /// Jobs that have left a queue are listed with --state finished, most recent first.
+    ///
+    /// To change the matches, pass the same conditions to `dwell recall`, `reschedule` or `retry`, with the queue or
+    /// --all-queues.
+    #[command(visible_alias = "ls", after_help = list::EXIT_STATUS)]
+    List(list::ListArguments),
+    /// Show one message or job: its state, every attempt, and why it failed
+    ///
+    /// Consumes nothing. Follows the job through the queues that it came from or went to. For a message that has left
+    /// the queue, shows how and when it ended, as long as the queue's history covers it.
+    #[command(after_help = get::EXIT_STATUS)]
+    Get(get::GetArguments),
+    /// Show why jobs fail: failed and retrying jobs, grouped by error
+    ///
+    /// Pass a group to `dwell list`, `retry`, `move` or `recall` with --error-group.
+    Errors(error_groups::ErrorsArguments),
+    /// Show how much is due in the next hours, tomorrow, or in any other period
+    ///
+    /// Counts scheduled messages and the firings of schedules. To see the messages themselves, run `dwell list` with
+    /// --due-from and --due-before.
+    Timeline(timeline::TimelineArguments),
+    /// Cancel messages by ID or by header, such as all of one customer's
     ///
     /// A message that a delayed exchange holds is recalled in its destination queue only if it has no other destination,
     /// and you may also recall in the holding queue, EXCHANGE@delayed. Otherwise, name the holding queue.
@@ -78,14 +74,13 @@ pub enum Command {
     /// with --delay and a filter. A failed job is not changed; use `dwell retry`.
     #[command(after_help = mutate::EXIT_STATUS)]
     Reschedule(mutate::RescheduleArguments),
-    /// Expire messages immediately
-    #[command(after_help = mutate::EXIT_STATUS)]
-    Expire(mutate::SelectorArguments),
-    /// Run failed messages and dead letters again, with all their attempts
+    /// Run failed jobs again, with all their attempts
     ///
-    /// Name the queue in which the jobs are kept. A failed or retained message becomes ready in that queue, and a dead
-    /// letter returns to the queue that last dead-lettered it. Other messages do not match. A job stays where it is if
-    /// its deadline has passed, a newer message with its ID takes its place, or its queue is full.
+    /// A failed job is kept in one of three places: in its own queue as `failed`, in a dead-letter queue, or in its own
+    /// queue as `retained` until it can reach a dead-letter queue. Name the queue that keeps it, or pass --all-queues.
+    ///
+    /// Each job becomes ready in the queue in which it last failed. Other messages do not match. A job stays where it
+    /// is if its deadline has passed, a newer message with its ID takes its place, or its queue is full.
     #[command(after_help = mutate::RETRY_EXIT_STATUS)]
     Retry(mutate::RetryArguments),
     /// Move messages to another queue
@@ -95,27 +90,37 @@ pub enum Command {
     /// `dwell retry`.
     #[command(after_help = mutate::RETRY_EXIT_STATUS)]
     Move(mutate::MoveArguments),
-    /// Show a message with its state and history, without consuming it
-    ///
-    /// For a message that has left the queue, shows how and when it ended, as long as the queue's history covers it.
-    #[command(after_help = get::EXIT_STATUS)]
-    Get(get::GetArguments),
-    /// Group dead letters, failed messages and retries by error
-    Errors(error_groups::ErrorsArguments),
-    /// Find messages by state, header, ID or due time, in one queue or in all
-    ///
-    /// Consumes nothing. With --header or --message-id-prefix, also shows the schedules that publish such messages.
-    /// Jobs that have left a queue are listed with --state finished, most recent first.
-    ///
-    /// To change the matches, pass the same conditions to `dwell recall`, `reschedule` or `retry`, with the queue or
-    /// --all-queues.
-    #[command(visible_alias = "ls", after_help = list::EXIT_STATUS)]
-    List(list::ListArguments),
-    /// Show a histogram of when scheduled messages become due
-    Timeline(timeline::TimelineArguments),
-    /// Manage schedules that publish recurring messages
+    /// Expire messages now, which dead-letters or drops them
+    #[command(after_help = mutate::EXIT_STATUS)]
+    Expire(mutate::SelectorArguments),
+    /// Create, configure, inspect, pause and delete queues
     #[command(subcommand)]
-    Schedule(schedule::ScheduleCommand),
+    Queue(queue::QueueCommand),
+    /// Route messages to queues with exchanges and bindings
+    #[command(subcommand)]
+    Exchange(exchange::ExchangeCommand),
+    /// Apply settings to queues and exchanges by name pattern
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
+    /// Manage namespaces and their quotas
+    ///
+    /// Each namespace has its own queues and its own leader.
+    #[command(subcommand)]
+    Namespace(namespace::NamespaceCommand),
+    /// Manage users, their permissions and their console sessions
+    ///
+    /// Only administrators can use these commands.
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Run a local cluster for development
+    Dev(dev::DevArguments),
+    /// Run a node
+    ///
+    /// With no flags, runs a single-node cluster that stores its data in ./dwell-data.
+    ///
+    /// Flags take precedence over `DWELL_*` environment variables (such as DWELL_DATA_DIR), and both take precedence
+    /// over the configuration file.
+    Server(server::ServerArguments),
     /// Show the cluster's health, and the role, log position and disk usage of each node
     ///
     /// The cluster is `healthy`, `degraded` (it has a leader, but also the listed problems) or `unavailable` (it has no
@@ -126,37 +131,48 @@ pub enum Command {
     ///
     /// With --namespace, shows the replicas of that namespace.
     Status,
-    /// Inspect and manage the cluster
+    /// Add, remove and maintain nodes
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Manage users (administrators only)
-    #[command(subcommand)]
-    User(user::UserCommand),
-    /// Write a queue's messages to standard output as JSON Lines, without consuming them
+    /// Create, manage and restore backups
+    Backup(backup::BackupArguments),
+    /// Write a queue's messages as JSON Lines, without consuming them
     ///
     /// `dwell import messages` reads this format. Messages are sorted by due time, in a temporary file.
     Export(transfer::ExportArguments),
     /// Import messages from JSON Lines, or definitions and messages from RabbitMQ
     #[command(subcommand)]
     Import(import::ImportCommand),
-    /// Create, manage and restore backups
-    Backup(backup::BackupArguments),
-    /// Publish, reschedule and recall from PostgreSQL transactions
+    /// Run a standalone AMQP 0-9-1 gateway for RabbitMQ clients
     ///
-    /// Applies each committed row of the outbox table once. Additional relays for the same table stand by.
-    Outbox(outbox::OutboxArguments),
+    /// Nodes can also accept AMQP connections directly; see `dwell server --amqp-address`.
+    #[command(hide = true)]
+    Amqp(amqp::AmqpArguments),
     /// Measure throughput and latency
     ///
     /// Fails if a confirmed message is lost or delivered early. Prints progress to standard error every second.
+    #[command(hide = true)]
     Bench(bench::arguments::BenchArguments),
-    /// Print the versions of Dwell and its built-in time zone database
-    Version,
     /// Generate a shell completion script
     ///
     /// To enable completion in Bash, add `source <(dwell completion bash)` to `~/.bashrc`. Zsh works the same way.
+    #[command(hide = true)]
     Completion(completion::CompletionArguments),
+    /// Print the versions of Dwell and its built-in time zone database
+    #[command(hide = true)]
+    Version,
     /// Generate manual pages
+    #[command(hide = true)]
     Man(man::ManArguments),
+    /// Run and manage nodes in a Kubernetes StatefulSet
+    #[command(subcommand, hide = true)]
+    Pod(pod::PodCommand),
+    /// Run a throwaway node with a manual clock, for tests
+    ///
+    /// Listens on free loopback ports, prints its addresses when it is ready, and deletes its data on exit. Each
+    /// namespace has its own clock, which stays paused until `dwell cluster time advance` moves it.
+    #[command(hide = true)]
+    TestServer(test_server::TestServerArguments),
 }
 
 /// Runs the command. `command_line` builds the command tree with its complete help text.

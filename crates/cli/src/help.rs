@@ -1,24 +1,30 @@
-//! Customizes the help text by adding examples to every command and omitting global options from subcommand help.
+//! Customizes the help text: groups the commands, adds examples, and omits global options from subcommand help.
 
 mod examples;
+mod groups;
 #[cfg(test)]
 mod reference;
 
-use clap::{Command, CommandFactory as _};
+use clap::{Arg, Command, CommandFactory as _};
 
 use crate::arguments::GLOBAL_HEADING;
 use crate::cli::Arguments;
 
 /// The hint shown in place of the global options in a subcommand's help text.
 const GLOBAL_OPTIONS_HINT: &str =
-    "Run `dwell --help` for global options (--server, --namespace, --output, --timeout, authentication and TLS).";
+    "Run `dwell --help` for global options (--server, --namespace, --output, authentication and TLS).";
+
+/// The number of examples that `-h` shows for a command without subcommands.
+const SHORT_EXAMPLES_MAX: usize = 3;
 
 /// Builds the command tree with its complete help text. Only `dwell --help` lists the global options.
 pub fn command_line() -> Command {
     let mut line = Arguments::command();
     // `build` propagates the global options to all subcommands.
     line.build();
-    add_examples(line, "dwell").mut_subcommands(hide_global_options)
+
+    let template = groups::template(&line);
+    add_examples(line.help_template(template), "dwell").mut_subcommands(hide_global_options)
 }
 
 /// Adds an "Examples" section to the command at `path`, such as `dwell queue`, and to all its subcommands.
@@ -26,9 +32,20 @@ fn add_examples(command: Command, path: &str) -> Command {
     if command.get_name() == "help" {
         return command;
     }
-    let examples: Vec<String> =
+
+    let mut examples: Vec<String> =
         examples::select(&command, path).iter().map(|(purpose, line)| format!("  # {purpose}\n  {line}")).collect();
-    append_section(command, &format!("Examples:\n{}", examples.join("\n\n"))).mut_subcommands(|subcommand| {
+    let long = format!("Examples:\n{}", examples.join("\n\n"));
+
+    if !command.has_subcommands() {
+        examples.truncate(SHORT_EXAMPLES_MAX);
+    }
+    let mut short = format!("Examples:\n{}", examples.join("\n\n"));
+    if command.get_arguments().any(Arg::is_hide_short_help_set) {
+        short = format!("These are the common options. Run `{path} --help` for all of them.\n\n{short}");
+    }
+
+    append_section(command, &short, &long).mut_subcommands(|subcommand| {
         let path = format!("{path} {}", subcommand.get_name());
         add_examples(subcommand, &path)
     })
@@ -42,24 +59,23 @@ fn hide_global_options(command: Command) -> Command {
         let is_common = argument.get_help_heading() == Some(GLOBAL_HEADING);
         if is_common { argument.hide(true) } else { argument }
     });
-    append_section(command, GLOBAL_OPTIONS_HINT).mut_subcommands(hide_global_options)
+    append_section(command, GLOBAL_OPTIONS_HINT, GLOBAL_OPTIONS_HINT).mut_subcommands(hide_global_options)
 }
 
-/// Appends a section to both the short and the long help.
-fn append_section(command: Command, section: &str) -> Command {
-    let with_own = |own: Option<String>| own.map_or(section.to_owned(), |own| format!("{own}\n\n{section}"));
-    let short = with_own(command.get_after_help().map(ToString::to_string));
-    let long = with_own(command.get_after_long_help().or(command.get_after_help()).map(ToString::to_string));
+/// Appends one section to the short help, and another to the long help.
+fn append_section(command: Command, short: &str, long: &str) -> Command {
+    let join = |own: Option<String>, section: &str| own.map_or(section.to_owned(), |own| format!("{own}\n\n{section}"));
+    let short = join(command.get_after_help().map(ToString::to_string), short);
+    let long = join(command.get_after_long_help().or(command.get_after_help()).map(ToString::to_string), long);
     command.after_help(short).after_long_help(long)
 }
 
-/// Recursively lists `command` and its visible subcommands in the order that the help shows them. Each command is
-/// paired with its full path.
+/// Recursively lists `command` and its subcommands, including hidden ones. Each command is paired with its full path.
 #[cfg(test)]
-fn visible_commands(command: &Command, path: &str) -> Vec<(String, Command)> {
+fn all_commands(command: &Command, path: &str) -> Vec<(String, Command)> {
     let mut commands = vec![(path.to_owned(), command.clone())];
-    for child in command.get_subcommands().filter(|child| !child.is_hide_set() && child.get_name() != "help") {
-        commands.extend(visible_commands(child, &format!("{path} {}", child.get_name())));
+    for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
+        commands.extend(all_commands(child, &format!("{path} {}", child.get_name())));
     }
     commands
 }
@@ -90,8 +106,23 @@ mod tests {
     }
 
     #[test]
+    fn the_top_level_help_leads_to_the_common_tasks() {
+        let text = help("--help");
+        for (command, words) in
+            [("recall", "customer"), ("get", "why it failed"), ("retry", "again"), ("timeline", "tomorrow")]
+        {
+            let row = text.lines().find(|line| line.starts_with(&format!("  {command} ")));
+            assert!(row.is_some_and(|row| row.contains(words)), "{command}: {text}");
+            assert!(text.contains(&format!("\n  dwell {command} ")), "`{command}` has no example: {text}");
+        }
+
+        assert!(!text.contains("test-server"), "{text}");
+        assert!(help("test-server --help").contains("manual clock"));
+    }
+
+    #[test]
     fn every_command_shows_examples() {
-        for (path, mut command) in visible_commands(&command_line(), "dwell") {
+        for (path, mut command) in all_commands(&command_line(), "dwell") {
             for text in [command.render_help().to_string(), command.render_long_help().to_string()] {
                 assert!(text.contains("Examples:\n  # "), "add an example for `{path}` to help/examples.rs");
             }
@@ -101,7 +132,7 @@ mod tests {
     #[test]
     fn every_example_parses() {
         let command = command_line();
-        for (_, line) in examples::EXAMPLES {
+        for (_, line) in examples::OVERVIEW.iter().chain(examples::EXAMPLES) {
             // The shell expands `~`, and does not pass pipes and redirections to `dwell`.
             let line = line.replace(" ~/", " /home/ann/");
             let words =
@@ -119,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_natural_guess_works_in_every_command() {
-        for (path, command) in visible_commands(&command_line(), "dwell") {
+        for (path, command) in all_commands(&command_line(), "dwell") {
             assert!(command.get_name() != "list" || command.get_all_aliases().any(|alias| alias == "ls"), "{path}");
             for (name, guess) in [("message-id", "id"), ("due-at", "at")] {
                 for option in command.get_arguments().filter(|option| option.get_long() == Some(name)) {
@@ -143,7 +174,7 @@ mod tests {
             "reschedule",
             "salvage",
         ];
-        for (path, command) in visible_commands(&command_line(), "dwell") {
+        for (path, command) in all_commands(&command_line(), "dwell") {
             let takes_yes = command.get_arguments().any(|option| option.get_long() == Some("yes"));
             assert!(takes_yes || !verbs.contains(&command.get_name()), "{path}");
         }

@@ -38,5 +38,6 @@ fn every_command_has_a_manual_page() {
     assert!(page("dwell.1").unwrap().contains("DWELL_SERVER"));
     assert!(page("dwell-queue-declare.1").unwrap().contains(".SH EXAMPLES\n.nf\n"));
     assert!(page("dwell-publish.1").unwrap().contains("dwell publish [OPTIONS]"));
+    assert!(page("dwell-test-server.1").is_ok());
     assert!(page("dwell-help.1").is_err());
 }

@@ -45,7 +45,8 @@ fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
         note_sections(&notes.to_string()).to_writer(&mut page)?;
     }
     std::fs::write(directory.join(man.get_filename()), page)?;
-    command.get_subcommands().filter(|it| !it.is_hide_set()).try_for_each(|it| write_pages(it, directory))
+    let mut children = command.get_subcommands().filter(|child| child.get_name() != "help");
+    children.try_for_each(|child| write_pages(child, directory))
 }
 
 /// Converts the text that follows the options in `--help`. clap_mangen would fill it into one section.

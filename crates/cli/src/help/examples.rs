@@ -13,6 +13,10 @@ const OVERVIEW_MAX: usize = 5;
 /// A command that has subcommands gets an overview with one example per subcommand.
 pub fn select(command: &Command, path: &str) -> Vec<Example> {
     let depth = path.split(' ').count();
+    if depth == 1 {
+        return OVERVIEW.to_vec();
+    }
+
     let mut examples = EXAMPLES.to_vec();
     examples.retain(|example| example.1.split(' ').take(depth).eq(path.split(' ')));
     if command.has_subcommands() {
@@ -22,7 +26,19 @@ pub fn select(command: &Command, path: &str) -> Vec<Example> {
     examples
 }
 
-/// All examples, grouped by command. The most common commands come first, because a parent command's help text shows
+/// The examples of `dwell --help`.
+pub const OVERVIEW: &[Example] = &[
+    (
+        "Deliver a message in 30 minutes",
+        "dwell publish orders --body 'check payment' --delay 30m --id order-42 --header customer=17",
+    ),
+    ("Cancel a customer's messages", "dwell recall --all-queues --header customer=17"),
+    ("See why a job failed", "dwell get orders --id order-42"),
+    ("Run it again", "dwell retry orders --id order-42"),
+    ("See what is due today and tomorrow", "dwell timeline --unit day"),
+];
+
+/// The examples of the subcommands, grouped by command. The most common commands come first, because a parent command's help text shows
 /// only the first few examples.
 pub const EXAMPLES: &[Example] = &[
     ("Start a local three-node cluster", "dwell dev"),
@@ -81,11 +97,11 @@ pub const EXAMPLES: &[Example] = &[
     ("Deliver a message one hour from now", "dwell reschedule orders --message-id order-42 --delay 1h"),
     ("Deliver all scheduled messages now", "dwell reschedule orders --state scheduled --delay 0"),
     ("Expire two messages by sequence number", "dwell expire orders 7 8"),
-    ("Retry a failed message", "dwell retry orders --message-id order-42"),
-    ("Retry all failed messages", "dwell retry orders --all"),
-    ("Return all dead letters to their original queues", "dwell retry failed --all"),
+    ("Run a failed job again", "dwell retry orders --message-id order-42"),
+    ("Retry all failed jobs that a queue keeps", "dwell retry orders --all"),
+    ("Return the jobs in a dead-letter queue to their own queues", "dwell retry failed --all"),
     ("Count the jobs that would be retried", "dwell retry failed --header customer=17 --dry-run"),
-    ("Retry the failed messages of all queues", "dwell retry --all-queues --state failed"),
+    ("Retry one customer's failed jobs, wherever they are", "dwell retry --all-queues --header customer=17"),
     ("Move one customer's messages to another queue", "dwell move orders --header customer=17 --to-queue review"),
     ("Move dead letters that could not be routed", "dwell move payments --state retained --to-queue review"),
     ("Find out what happened to a job, and why it failed", "dwell get orders --message-id order-42"),

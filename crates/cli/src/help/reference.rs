@@ -5,7 +5,7 @@
 
 use clap::{Arg, Command, CommandFactory as _};
 
-use super::{examples, visible_commands};
+use super::{all_commands, examples};
 use crate::arguments::GLOBAL_HEADING;
 use crate::cli::Arguments;
 
@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "\
 # Command-line reference
 
 The `dwell` binary contains both the server and the client commands. Run `dwell COMMAND --help` to read this reference
-in a terminal.
+in a terminal. `dwell --help` does not list the specialized commands at the end of the table below.
 
 A `DURATION` has a unit, as in `250ms`, `5s`, `1h30m` or `7d`.
 
@@ -43,7 +43,7 @@ fn the_cli_reference_is_up_to_date() {
         format!("## {GLOBAL_HEADING}"),
         global.join("\n"),
     ];
-    for (path, command) in visible_commands(&root, "dwell").into_iter().skip(1) {
+    for (path, command) in all_commands(&root, "dwell").into_iter().skip(1) {
         blocks.extend(section(command, &path));
     }
     dwell_test_support::docs::assert_generated("reference/cli.md", &blocks.join("\n\n"));
@@ -85,7 +85,7 @@ fn section(mut command: Command, path: &str) -> Vec<String> {
 
 fn subcommand_table(command: &Command, path: &str) -> String {
     let mut rows = vec!["| Command | Description |\n|---|---|".to_owned()];
-    for child in command.get_subcommands().filter(|child| !child.is_hide_set() && child.get_name() != "help") {
+    for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
         let path = format!("{path} {}", child.get_name());
         let about = child.get_about().expect("every command should have a description");
         rows.push(format!("| [`{path}`](#{}) | {about} |", path.replace(' ', "-")));
