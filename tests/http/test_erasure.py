@@ -17,7 +17,7 @@ def node(tmp_path):
     with Node(tmp_path, users=True, archive_url=f"file://{tmp_path / 'archive'}") as node:
         node.wait_until_ready()
         node.cli("queue", "declare", "dead")
-        node.cli("queue", "declare", "jobs", "--dead-letter-routing-key", "dead")
+        node.cli("queue", "declare", "jobs", "--dead-letter-queue", "dead")
         yield node
 
 

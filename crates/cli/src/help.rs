@@ -121,6 +121,34 @@ mod tests {
     }
 
     #[test]
+    fn the_short_help_of_queue_declare_fits_a_screen() {
+        let text = help("queue declare -h");
+        assert!(text.lines().count() <= 40 && text.lines().all(|line| line.len() <= 100), "{text}");
+        assert!(text.contains("--dead-letter-queue") && text.contains("`dwell queue declare --help`"), "{text}");
+    }
+
+    #[test]
+    fn the_options_of_rabbitmq_have_the_last_section_of_the_long_help() {
+        let text = help("queue declare --help");
+        let (native, rabbitmq) = text.split_once("\nRabbitMQ compatibility:\n").unwrap();
+        let lists = |section: &str, flag: &str| section.lines().any(|line| line.trim_start().starts_with(flag));
+
+        for flag in [
+            "--idle-discards",
+            "--limits-ready",
+            "--ready-bytes-max",
+            "--auto-delete",
+            "--dead-letter-strategy",
+            "--dead-letter-exchange",
+        ] {
+            assert!(lists(rabbitmq, flag), "{flag}");
+        }
+        for flag in ["--dead-letter-queue", "--messages-max", "--history", "--push-url"] {
+            assert!(lists(native, flag), "{flag}");
+        }
+    }
+
+    #[test]
     fn every_command_shows_examples() {
         for (path, mut command) in all_commands(&command_line(), "dwell") {
             for text in [command.render_help().to_string(), command.render_long_help().to_string()] {

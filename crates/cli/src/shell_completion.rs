@@ -28,7 +28,7 @@ fn with_names(command: Command) -> Command {
 
 fn argument_kind(argument: &str) -> Option<Kind> {
     match argument {
-        "queue" | "to_queue" | "dead_letter_routing_key" => Some(Kind::Queue),
+        "queue" | "to_queue" | "dead_letter_queue" | "dead_letter_routing_key" => Some(Kind::Queue),
         "exchange" | "to_exchange" | "alternate" | "alternate_exchange" | "dead_letter_exchange" => {
             Some(Kind::Exchange)
         }

@@ -109,7 +109,7 @@ async fn a_message_that_cannot_be_printed_does_not_use_an_attempt() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn declare_and_list_warn_about_message_loss() {
     let (_cluster, _, shell) = cluster().await;
-    let (code, printed, _) = shell.run("queue declare letters --dead-letter-routing-key ordres").await;
+    let (code, printed, _) = shell.run("queue declare letters --dead-letter-queue ordres").await;
     let problem = "queue `ordres` does not exist";
     assert!(
         code == Some(0)
@@ -169,7 +169,7 @@ async fn a_shell_completes_the_names_of_queues() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consume_count_limits_deliveries_and_the_last_nack_records_its_reason() {
     let (_cluster, client, shell) = cluster().await;
-    let (code, _, error) = shell.run("queue declare jobs --attempts-max 1 --dead-letter-routing-key orders").await;
+    let (code, _, error) = shell.run("queue declare jobs --attempts-max 1 --dead-letter-queue orders").await;
     assert_eq!(code, Some(0), "{error}");
     client.publish(vec![PublishMessage::new("jobs", "work"); 20]).await.unwrap();
     assert_eq!(shell.run("consume jobs --count 3").await.0, Some(0));

@@ -71,7 +71,7 @@ async fn a_failed_job_is_retried_by_id_or_in_bulk() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retry_returns_dead_letters_and_says_where_they_are() {
     let (_cluster, shell) = start("").await;
-    shell.run_ok("queue declare mail --dead-letter-routing-key jobs").await;
+    shell.run_ok("queue declare mail --dead-letter-queue jobs").await;
     shell.run_ok("publish mail --body x --id a").await;
     for selector in ["--all", "--message-id a"] {
         shell.run_ok("consume mail --count 1 --wait 30s --reject").await;
@@ -85,7 +85,7 @@ async fn retry_returns_dead_letters_and_says_where_they_are() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_letter_is_listed_in_all_queues_and_explained_from_either_queue() {
     let (_cluster, shell) = start("").await;
-    shell.run_ok("queue declare mail --dead-letter-routing-key jobs").await;
+    shell.run_ok("queue declare mail --dead-letter-queue jobs").await;
     shell.run_ok("publish mail --body x --id a").await;
     shell.run_ok("publish mail --body x --id b").await;
     assert_eq!(shell.query("consume mail --count 2 --wait 30s --reject --error smtp-550").await.len(), 2);

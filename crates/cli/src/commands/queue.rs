@@ -8,6 +8,7 @@ mod limits;
 mod push;
 mod render;
 mod scalars;
+mod sections;
 mod settings;
 
 use clap::Subcommand;
@@ -61,8 +62,8 @@ pub enum QueueCommand {
     },
     /// Show the status, settings and statistics of a queue
     ///
-    /// Messages are scheduled (not due yet), ready (waiting for a consumer), leased (being processed), failed (kept for
-    /// `dwell retry`) or retained (dead letters that cannot be routed yet).
+    /// Messages are scheduled (not due yet), ready (waiting for a consumer) or leased (being processed). A failed
+    /// job is kept for `dwell retry` as failed, or as retained if it cannot reach its dead-letter queue yet.
     Describe {
         /// Queue name
         queue: String,

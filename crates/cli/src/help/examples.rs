@@ -50,8 +50,8 @@ pub const EXAMPLES: &[Example] = &[
         "dwell queue declare emails --backoff exponential --backoff-base 1s --backoff-cap 5m",
     ),
     (
-        "Dead-letter messages after five attempts",
-        "dwell queue declare payments --attempts-max 5 --dead-letter-routing-key failed",
+        "After five attempts, keep a failed job in another queue",
+        "dwell queue declare payments --attempts-max 5 --dead-letter-queue failed",
     ),
     ("Change a declared setting", "dwell queue declare orders --attempts-max 5 --version 1"),
     ("Limit the delivery rate and concurrency", "dwell queue declare sms --rate-limit 100/s --concurrency-max 20"),

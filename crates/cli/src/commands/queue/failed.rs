@@ -10,13 +10,13 @@ use crate::time::parse_duration;
 
 #[derive(Debug, Default, Args)]
 pub struct FailedArguments {
-    /// Handling of messages that are rejected or run out of attempts, without a dead-letter target [default: keep]
+    /// Handling of failed jobs, which were rejected or ran out of attempts, without a dead-letter queue [default: keep]
     #[arg(long, value_enum, value_name = "ACTION")]
     failed: Option<Action>,
-    /// Maximum age of failed messages (1s to 3650d; 0 restores the default) [server default: 7d]
+    /// Maximum age of failed jobs (1s to 3650d; 0 restores the default) [server default: 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     failed_retention: Option<Duration>,
-    /// Maximum total size of failed messages (at least 4KiB; 0 restores the default) [server default: 256MiB]
+    /// Maximum total size of failed jobs (at least 4KiB; 0 restores the default) [server default: 256MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     failed_bytes_max: Option<u64>,
 }

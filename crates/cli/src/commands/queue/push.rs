@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use dwell_client::{PushFormat, PushSettings, QueueSettings};
 
+use super::sections;
 use crate::arguments::one_of;
 use crate::time::parse_duration;
 
@@ -50,13 +51,13 @@ pub struct PushArguments {
 #[group(multiple = false)]
 pub struct PushAction {
     /// Sign with both a new secret and the current one, until --push-end-rotation
-    #[arg(long)]
+    #[arg(long, help_heading = sections::PUSH)]
     push_rotate_secret: bool,
     /// Stop signing with the previous secret
-    #[arg(long)]
+    #[arg(long, help_heading = sections::PUSH)]
     push_end_rotation: bool,
     /// Stop pushing and delete the secrets; messages stay in the queue
-    #[arg(long, conflicts_with = "PushArguments")]
+    #[arg(long, help_heading = sections::PUSH, conflicts_with = "PushArguments")]
     no_push: bool,
 }
 

@@ -10,23 +10,21 @@ use super::history::HistoryArguments;
 use super::limits::LimitArguments;
 use super::push::PushArguments;
 use super::scalars::ScalarArguments;
+use super::sections;
 use crate::arguments::SetIfSome as _;
 use crate::time::parse_duration;
 
 /// Queue settings. If a setting is omitted, `queue declare` uses the default and `queue update` leaves the setting
 /// unchanged.
 #[derive(Debug, Default, Args)]
+#[command(mut_args = sections::arrange)]
 pub struct SettingsArguments {
-    #[command(flatten)]
-    scalars: ScalarArguments,
-    /// Name of the dead-letter queue, or the routing key if --dead-letter-exchange is set
-    #[arg(long, value_name = "QUEUE")]
-    dead_letter_routing_key: Option<String>,
-    /// Exchange to send dead letters to
-    #[arg(long, value_name = "EXCHANGE")]
-    dead_letter_exchange: Option<String>,
-    /// Remove the dead-letter target
-    #[arg(long, conflicts_with_all = ["dead_letter_routing_key", "dead_letter_exchange"])]
+    // The sections of the help appear in the order of their first flags.
+    /// Keep failed jobs in this queue instead of their own; it also receives expired messages
+    #[arg(long, value_name = "QUEUE", conflicts_with_all = ["dead_letter_exchange", "dead_letter_routing_key"])]
+    dead_letter_queue: Option<String>,
+    /// Remove the dead-letter queue or exchange
+    #[arg(long, conflicts_with_all = ["dead_letter_queue", "dead_letter_exchange", "dead_letter_routing_key"])]
     no_dead_letter: bool,
     /// Backoff strategy for retries [default: none]
     #[arg(long, value_enum)]
@@ -49,6 +47,14 @@ pub struct SettingsArguments {
     history: HistoryArguments,
     #[command(flatten)]
     pub push: PushArguments,
+    #[command(flatten)]
+    scalars: ScalarArguments,
+    /// Exchange to send dead letters to, instead of --dead-letter-queue
+    #[arg(long, value_name = "EXCHANGE")]
+    dead_letter_exchange: Option<String>,
+    /// Routing key for --dead-letter-exchange [default: the message's own]
+    #[arg(long, value_name = "KEY", requires = "dead_letter_exchange")]
+    dead_letter_routing_key: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -86,12 +92,14 @@ impl SettingsArguments {
     }
 
     fn dead_letters(&self, settings: QueueSettings) -> QueueSettings {
+        if let Some(queue) = &self.dead_letter_queue {
+            return settings.dead_letter_queue(queue);
+        }
         match (&self.dead_letter_exchange, &self.dead_letter_routing_key) {
             (Some(exchange), Some(key)) => settings.dead_letter_exchange_with_key(exchange, key),
             (Some(exchange), None) => settings.dead_letter_exchange(exchange),
-            (None, Some(queue)) => settings.dead_letter_queue(queue),
-            (None, None) if self.no_dead_letter => settings.without_dead_letter(),
-            (None, None) => settings,
+            (None, _) if self.no_dead_letter => settings.without_dead_letter(),
+            (None, _) => settings,
         }
     }
 
@@ -184,7 +192,7 @@ mod tests {
     #[test]
     fn parses_a_complete_retry_policy() {
         let line = "--attempts-max 5 --backoff exponential --backoff-base 1s --backoff-cap 1m \
-                    --backoff-jitter-percent 20 --dead-letter-routing-key failed";
+                    --backoff-jitter-percent 20 --dead-letter-queue failed";
         let backoff = Backoff::exponential(Duration::from_secs(1)).cap(Duration::from_secs(60)).jitter_percent(20);
         let expected = QueueSettings::default().attempts_max(5).dead_letter_queue("failed").backoff(backoff);
         assert_eq!(parse(line).unwrap(), expected);
@@ -213,6 +221,8 @@ mod tests {
         assert!(parse("--history none --history-retention 1d").is_err());
         assert!(parse("--backoff linear").is_err());
         assert!(parse("--backoff-base 1s").is_err());
-        assert!(parse("--no-dead-letter --dead-letter-routing-key failed").is_err());
+        assert!(parse("--no-dead-letter --dead-letter-queue failed").is_err());
+        assert!(parse("--dead-letter-queue failed --dead-letter-exchange x").is_err());
+        assert!(parse("--dead-letter-routing-key failed").is_err());
     }
 }
