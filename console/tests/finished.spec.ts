@@ -13,7 +13,7 @@ test("a queue lists its finished jobs, and says which ones it does not record", 
 
   await page.goto("/queues/emails");
   await expect(ui.value("Failed attempts")).toHaveText("2");
-  await ui.link("Browse finished").click();
+  await ui.link("List finished").click();
   const rows = page.locator("tbody tr");
   await expect(rows.first()).toHaveText(/welcome.*Acknowledged.*2 attempts.*smtp 451/);
   await ui.expectText("Jobs without an ID may be missing");

@@ -59,7 +59,7 @@ test("markup and URL syntax in names and bodies are shown as text", async ({ pag
   await ui.card("Next firings").getByRole("link", { name: text }).click();
   await expect(ui.heading).toHaveText(text);
   await ui.link(text).click();
-  await ui.link("Browse scheduled").click();
+  await ui.link("List scheduled").click();
   await ui.link(text).click();
   await page.reload();
   for (const element of [ui.heading, ui.value("Queue"), ui.value("note"), page.locator("pre")]) {

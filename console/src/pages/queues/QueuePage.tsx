@@ -66,7 +66,7 @@ function Depth({ queue }: { queue: Queue }) {
             key={state}
             label={STATE_LABELS[state] ?? humanize(state)}
             value={queue.counts[state]}
-            hint={<a href={href("/messages", { queue: queue.name, state })}>Browse {state}</a>}
+            hint={<a href={href("/messages", { queue: queue.name, state })}>List {state}</a>}
           />
         ))}
         <Stat label="Lateness" value={lateness(queue) ?? NONE} hint="oldest ready message" />
@@ -78,7 +78,7 @@ function Depth({ queue }: { queue: Queue }) {
         <Stat
           label="Acknowledged"
           value={queue.totals.acknowledged}
-          hint={<a href={finishedHref(queue.name)}>Browse finished</a>}
+          hint={<a href={finishedHref(queue.name)}>List finished</a>}
         />
       </Stats>
     </div>
