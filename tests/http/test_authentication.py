@@ -99,7 +99,8 @@ def test_a_token_authenticates_requests_and_sessions(tmp_path):
         assert api.counts(queue) == {"ready": 1}
         session = json.loads(node.cli("user", "session", "list", "--output=json"))
         api.post("/session", {"token": issue_token(key, 300)})
-        assert json.loads(node.cli("user", "session", "list", "--output=json"))["expires_at_ms"] < session["expires_at_ms"]
+        current = json.loads(node.cli("user", "session", "list", "--output=json"))
+        assert current["expires_at_ms"] < session["expires_at_ms"]
         public_key["x"] = base64url(Ed25519PrivateKey.generate().public_key().public_bytes_raw())
         jwks_file.write_text(json.dumps({"keys": [public_key]}))
         eventually(lambda: api.request("GET", "/session").status_code == 401)

@@ -79,7 +79,7 @@ def test_an_impossible_scale_down_waits_and_a_forced_one_can_be_undone(namespace
             release.scale(3)
             release.wait_delayed("dwell-3", "dwell-4")
             namespace.kubectl("delete", "pods", "dwell-3", "dwell-4", "--grace-period=1", "--timeout=60s")
-            wait_for("status to report the outage", status_names_the_namespace_and_the_remedy, timeout=60)
+            wait_for("`dwell status` to report the outage", status_names_the_namespace_and_the_remedy, timeout=60)
             prune = ("pod", "prune", "--replicas=3", f"--host={release.pod_host}")
             assert dependent in failure(release.dwell, *prune, timeout=60)
             release.scale(5)

@@ -25,7 +25,7 @@ Exit status:
 
 #[derive(Debug, Args)]
 pub struct GetArguments {
-    /// Any queue that the job has been in, or a message handle as printed by `dwell publish` [default: with --message-id, all queues]
+    /// Any queue that the job has been in, or a message handle [default: with --message-id, all queues]
     #[arg(value_name = "QUEUE|HANDLE", required_unless_present = "message_id")]
     queue: Option<String>,
     /// Sequence number of the message

@@ -8,7 +8,6 @@ mod state;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use clap::builder::RangedU64ValueParser;
 use dwell_client::{Client, Filter};
 use serde_json::{Value, json};
 
@@ -41,7 +40,7 @@ pub struct ListArguments {
     #[arg(long, visible_alias = "id", value_name = "ID", conflicts_with_all = ["conditions", "total"])]
     message_id: Option<String>,
     /// Maximum number of messages to list
-    #[arg(long, default_value_t = 100, value_parser = RangedU64ValueParser::<u32>::new().range(1..=u64::from(u32::MAX)))]
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
     /// Also count the matches beyond --limit, as is always done for all queues
     ///

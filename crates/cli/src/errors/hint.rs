@@ -14,8 +14,8 @@ fn for_category(error: &Error) -> Option<&'static str> {
     let step = match error {
         Error::InvalidArgument(_) => "Run the command with --help to see the allowed values.",
         Error::Unroutable(_) => {
-            "The message was not stored. Check the bindings with `dwell exchange bindings EXCHANGE`, or bind a queue with \
-             `dwell exchange bind`."
+            "The message was not stored. Check the bindings with `dwell exchange bindings EXCHANGE`, or bind a \
+             queue with `dwell exchange bind`."
         }
         Error::Rejected { .. } => {
             "The message was not stored. To raise a limit, run `dwell queue update QUEUE --messages-max ...` (see also \

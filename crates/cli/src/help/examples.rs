@@ -38,8 +38,8 @@ pub const OVERVIEW: &[Example] = &[
     ("See what is due today and tomorrow", "dwell timeline --unit day"),
 ];
 
-/// The examples of the subcommands, grouped by command. The most common commands come first, because a parent command's help text shows
-/// only the first few examples.
+/// The examples of the subcommands, grouped by command. The most common commands come first, because a parent
+/// command's help text shows only the first few examples.
 pub const EXAMPLES: &[Example] = &[
     ("Start a local three-node cluster", "dwell dev"),
     ("Explore the web console with sample data", "dwell dev --demo"),
@@ -126,8 +126,6 @@ pub const EXAMPLES: &[Example] = &[
     ("List all policies", "dwell policy list"),
     ("Delete a policy", "dwell policy delete retry"),
     ("Make new durable AMQP queues quorum queues", "dwell policy default-queue-type quorum"),
-    ("Show how far each outbox relay and import has come", "dwell cluster producer list"),
-    ("Delete a producer that another user left behind", "dwell cluster producer delete orders-import --owner ada"),
     ("Create a topic exchange", "dwell exchange declare events --kind topic"),
     ("Partition messages by a header", "dwell exchange declare shards --kind consistent-hash --hash-header customer"),
     ("List all exchanges", "dwell exchange list"),
@@ -188,6 +186,8 @@ pub const EXAMPLES: &[Example] = &[
     ("Remove node 4", "dwell cluster remove 4"),
     ("Make node 2 the leader", "dwell cluster transfer-leader 2"),
     ("Find out which clients are connected", "dwell cluster connections"),
+    ("Show how far each outbox relay and import has come", "dwell cluster producer list"),
+    ("Delete a producer that another user left behind", "dwell cluster producer delete orders-import --owner ada"),
     ("Take a snapshot on every node", "dwell cluster snapshot"),
     ("Check that all replicas have the same state", "dwell cluster digest"),
     ("Remove recalled messages from every disk", "dwell cluster erase"),
