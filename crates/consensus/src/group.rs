@@ -40,7 +40,7 @@ use crate::peer::{PeerNetwork, report_poller};
 use crate::prefetch::{PrefetchPool, Prefetcher};
 use crate::proposer::{Pipeline, Proposer};
 pub use crate::raft::error::ReadError;
-use crate::raft::handle::Raft;
+use crate::raft::handle::{Raft, with_raft_state};
 use crate::raft::leader_lease::LeaderLease;
 use crate::raft::leadership::{self, Leadership};
 use crate::raft::log_retention::LogRetention;
@@ -493,7 +493,7 @@ impl Group {
     /// panics, because they do not appear in the group's status.
     pub async fn stopped(&self) -> String {
         loop {
-            if let Err(failure) = self.raft().with_raft_state(|_| ()).await {
+            if let Err(failure) = with_raft_state(self.raft(), |_| ()).await {
                 return failure.to_string();
             }
             tokio::time::sleep(WATCH_INTERVAL).await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dwell_consensus::raft::handle::with_raft_state;
 use dwell_server::{Config, Environment, Node, ServerError};
 
 /// The time limit for the node to stop. The node normally needs less than a tenth of this time.
@@ -23,7 +24,7 @@ async fn a_raft_panic_stops_the_node_and_reports_the_reason() {
     let group = node.group().clone();
     let serving = tokio::spawn(node.serve());
     // The closure runs on the Raft task, so that task panics.
-    let _: Result<(), _> = group.raft().with_raft_state(|_| panic!("no data to send")).await;
+    let _: Result<(), _> = with_raft_state(group.raft(), |_| panic!("no data to send")).await;
     let ended = tokio::time::timeout(DEADLINE, serving).await.unwrap().unwrap();
     let Err(ServerError::Stopped(reason)) = ended else { panic!("unexpected result: {ended:?}") };
     assert!(reason.contains("panicked"), "{reason}");

@@ -18,7 +18,7 @@ use crate::peer::PeerNetwork;
 use crate::peer::convert::transfer_request_to_wire;
 use crate::peer::member_health::MemberHealth;
 use crate::proposer::Proposer;
-use crate::raft::handle::Raft;
+use crate::raft::handle::{Raft, with_raft_state};
 use crate::raft::leadership::Leadership;
 use crate::types::NodeId;
 
@@ -200,7 +200,7 @@ impl LeadershipTransfer {
     /// rejected until the future completes or is dropped.
     async fn transfer_to(&self, successor: NodeId) -> Option<NodeId> {
         let _paused = self.proposer.pause().await;
-        let position = self.raft.with_raft_state(move |state| {
+        let position = with_raft_state(&self.raft, move |state| {
             let address = state.membership_state.effective().get_node(&successor).cloned();
             (*state.vote_ref(), state.log_ids.last().copied(), address)
         });

@@ -6,6 +6,7 @@ use dwell_machine::{Command, Release, StateDigest};
 
 use crate::group::Group;
 use crate::raft::error::DigestError;
+use crate::raft::handle::with_state_held;
 use crate::raft::state_machine::StateMachine;
 
 /// The interval between filler entries. An idle leader appends these entries to reach the log index at which a digest
@@ -29,16 +30,16 @@ pub async fn state_digest(
     at_index: Option<u64>,
     reach_timeout: Duration,
 ) -> Result<(u64, StateDigest), DigestError> {
-    let pending = group.raft().with_state_machine(move |state_machine: &mut StateMachine| {
+    let pending = with_state_held(group.raft(), move |state_machine: &mut StateMachine| {
         let requested = state_machine.request_digest(at_index);
-        Box::pin(async move {
+        async move {
             let (pending, begun) = requested?;
             if let Some(begun) = begun {
                 // Ignore any error here. If the digest cannot be computed, `pending.answer` reports the cause.
                 let _ = begun.await;
             }
             Ok::<_, DigestError>(pending)
-        })
+        }
     });
     let mut pending = pending.await.map_err(|_| DigestError::Stopped)??;
     let index = pending.index;

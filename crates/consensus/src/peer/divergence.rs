@@ -11,7 +11,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tonic::Status;
 
-use crate::raft::handle::Raft;
+use crate::raft::handle::{Raft, with_raft_state};
 use crate::raft::leader_history::{LeaderHistory, TERMS_MAX};
 use crate::types::{LogId, NodeId, TypeConfig, Vote};
 
@@ -88,7 +88,7 @@ impl HistoryCheck {
             .chain(request.entries.iter().map(|entry| entry.log_id))
             .take_while(|log_id| log_id.index <= committed.index)
             .collect();
-        let differs = self.raft.with_raft_state(move |state| {
+        let differs = with_raft_state(&self.raft, move |state| {
             // If the local entry at this index was purged, compare the incoming entry with the last committed entry
             // instead. They conflict if the incoming entry has a lower index but comes from a newer leader.
             theirs
@@ -124,7 +124,7 @@ impl HistoryCheck {
         let divergence = Divergence { leader: vote.leader_id.node_id, committed, evidence };
         // Ignore the divergence if the request came from a deposed leader, whose log may legitimately contain
         // conflicting uncommitted entries.
-        if self.raft.with_raft_state(move |state| vote >= *state.vote_ref()).await.unwrap_or(false) {
+        if with_raft_state(&self.raft, move |state| vote >= *state.vote_ref()).await.unwrap_or(false) {
             *self.found.lock() = Some(divergence);
         }
         divergence

@@ -25,7 +25,7 @@ use super::metrics::PeerMetrics;
 use super::reports::Reports;
 use super::voter_room::VoterRoom;
 use crate::identity::{ClusterIdentity, IdentityError, Purpose};
-use crate::raft::handle::{Raft, members};
+use crate::raft::handle::{Raft, members, with_raft_state};
 use crate::raft::log_store::LogStore;
 use crate::raft::recovery_gate::RecoveryGate;
 use crate::raft::timers::RaftTimers;
@@ -303,7 +303,7 @@ impl PeerGroup {
     /// Returns `true` if the log contains any entries after the initial membership entry, or if the check fails.
     async fn has_data(&self) -> bool {
         let begins = |state: &RaftState<TypeConfig>| state.log_ids.last().is_none_or(|last| last.index == 0);
-        !self.raft.with_raft_state(begins).await.unwrap_or(false)
+        !with_raft_state(&self.raft, begins).await.unwrap_or(false)
     }
 
     /// Returns the disk space for the rest of an incoming snapshot.

@@ -10,6 +10,7 @@ use tonic::Status;
 use super::convert::{log_id_to_wire, optional_log_id, stopped, vote_from_wire, vote_to_wire};
 use super::groups::PeerGroup;
 use super::links::PeerLinks;
+use crate::raft::handle::with_raft_state;
 use crate::types::{LogId, Vote};
 
 /// The timeout for requesting the leader's last log ID. The request is cheap, but may queue behind other work on the
@@ -26,7 +27,7 @@ pub(crate) struct LogPosition {
 /// Returns the position of this node's log, or an error if this node is not the leader. The vote and the last log ID are
 /// read atomically, so the log ID covers every entry previously sent to followers.
 pub(super) async fn answer(group: &PeerGroup) -> Result<wire::PositionResponse, Status> {
-    let state = group.raft.with_raft_state(|state| {
+    let state = with_raft_state(&group.raft, |state| {
         let is_leader = state.server_state == ServerState::Leader && state.vote_ref().committed;
         is_leader.then(|| (*state.vote_ref(), state.log_ids.last().copied()))
     });

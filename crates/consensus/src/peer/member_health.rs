@@ -12,7 +12,7 @@ use super::announcements::{self, Announcements, fetch_announcement};
 use super::network::PeerNetwork;
 use super::reports::Reports;
 use super::voter_room::VoterRoom;
-use crate::raft::handle::{Raft, members};
+use crate::raft::handle::{Raft, members, with_raft_state};
 use crate::raft::leadership::{Leadership, leader_timeout, since_quorum_ack};
 use crate::raft::timers::{RaftTimers, TimerMode};
 use crate::types::{DEFAULT_GROUP, NodeId};
@@ -121,7 +121,7 @@ impl MemberHealth {
         }
         // Loading the stored vote at startup does not count as contact with a leader.
         let max_wait = max_wait.min(self.started.elapsed());
-        let heard = self.raft.with_raft_state(|state| state.vote_last_modified());
+        let heard = with_raft_state(&self.raft, |state| state.vote_last_modified());
         match tokio::time::timeout(RESPONSE_TIMEOUT, heard).await {
             Ok(Ok(Some(heard))) => heard.elapsed() < max_wait,
             _ => true,

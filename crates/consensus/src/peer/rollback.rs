@@ -15,7 +15,7 @@ use std::io;
 
 use openraft::async_runtime::WatchReceiver as _;
 
-use crate::raft::handle::Raft;
+use crate::raft::handle::{Raft, with_raft_state};
 use crate::raft::log_store::LogStore;
 use crate::raft::recovery_gate::RecoveryGate;
 use crate::types::{LogId, Vote};
@@ -35,7 +35,7 @@ pub(super) async fn check(
     }
     // The metrics may lag, and the vote and the log must be read together.
     let is_lost =
-        raft.with_raft_state(move |state| leader >= *state.vote_ref() && state.log_ids.last().copied() < acknowledged);
+        with_raft_state(raft, move |state| leader >= *state.vote_ref() && state.log_ids.last().copied() < acknowledged);
     if !is_lost.await.unwrap_or(false) {
         return Ok(());
     }

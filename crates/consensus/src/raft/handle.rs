@@ -1,6 +1,14 @@
 //! The openraft handle type, and helpers for querying it.
+//!
+//! openraft's own query methods log an error whenever their caller is cancelled, as it is when a client disconnects.
+//! `clippy.toml` bans them in favor of these helpers.
 
+use std::future::ready;
+
+use openraft::RaftState;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use tokio::sync::oneshot;
 
 use super::state_machine::StateMachine;
 use crate::types::{NodeAddress, NodeId, TypeConfig};
@@ -17,10 +25,65 @@ pub(crate) fn members(raft: &Raft) -> Vec<(NodeId, NodeAddress)> {
     metrics.membership_config.nodes().map(|(id, address)| (*id, address.clone())).collect()
 }
 
-/// Runs `read` on the state machine's task, at a point when no log entry is being applied. Fails if Raft has stopped.
-pub(crate) async fn with_state<V: Send + 'static>(
+/// Runs `read` on Raft's task. Fails if Raft has stopped.
+pub async fn with_raft_state<V: Send + 'static>(
+    raft: &Raft,
+    read: impl FnOnce(&RaftState<TypeConfig>) -> V + Send + 'static,
+) -> Result<V, Fatal<TypeConfig>> {
+    let (sender, receiver) = oneshot::channel();
+    let request = raft.external_request(move |state: &RaftState<TypeConfig>| {
+        let _ = sender.send(read(state));
+    });
+    request.await?;
+
+    if let Ok(value) = receiver.await {
+        return Ok(value);
+    }
+
+    // The task is ending. openraft tells why only when it refuses a request.
+    loop {
+        raft.external_request(|_: &RaftState<TypeConfig>| ()).await?;
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Runs `read` on the state machine's task, at a point when no log entry is being applied. Skips it if the caller has
+/// been cancelled by then. Fails if Raft has stopped.
+pub async fn with_state<V: Send + 'static>(
     raft: &Raft,
     read: impl FnOnce(&mut StateMachine) -> V + Send + 'static,
-) -> Result<V, openraft::errors::Fatal<TypeConfig>> {
-    raft.with_state_machine(|state_machine: &mut StateMachine| Box::pin(std::future::ready(read(state_machine)))).await
+) -> Result<V, Fatal<TypeConfig>> {
+    with_state_held(raft, move |state_machine: &mut StateMachine| ready(read(state_machine))).await
+}
+
+/// Runs `start` as [`with_state`] does, and applies no log entry until the future that it returns has completed.
+pub(crate) async fn with_state_held<V, F>(
+    raft: &Raft,
+    start: impl FnOnce(&mut StateMachine) -> F + Send + 'static,
+) -> Result<V, Fatal<TypeConfig>>
+where
+    V: Send + 'static,
+    F: Future<Output = V> + Send + 'static,
+{
+    let (sender, receiver) = oneshot::channel::<V>();
+    let request = raft.external_state_machine_request(move |state_machine: &mut StateMachine| {
+        let work = if sender.is_closed() { None } else { Some(start(state_machine)) };
+        Box::pin(async move {
+            if let Some(work) = work {
+                let value = work.await;
+                let _ = sender.send(value);
+            }
+        })
+    });
+    request.await?;
+
+    if let Ok(value) = receiver.await {
+        return Ok(value);
+    }
+
+    // The task is ending. openraft tells why only when it refuses a request.
+    loop {
+        raft.external_state_machine_request(|_: &mut StateMachine| Box::pin(ready(()))).await?;
+        tokio::task::yield_now().await;
+    }
 }

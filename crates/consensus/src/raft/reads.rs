@@ -3,11 +3,9 @@
 use dwell_machine::{Command, Lookup, Machine};
 use dwell_storage::state::StateStore;
 use openraft::ReadPolicy;
-use tokio::sync::oneshot;
 
 use super::error::ReadError;
 use super::handle::{Raft, with_state};
-use super::state_machine::StateMachine;
 use crate::prefetch::{self, Prefetcher, Probed, Selection};
 use crate::types::FairnessKey;
 
@@ -76,18 +74,12 @@ impl Reads {
     }
 
     async fn probe(&self, lookups: Vec<Lookup>) -> Vec<Probed> {
-        // With `with_state`, openraft would log an error for each request that is cancelled meanwhile.
-        let (sender, receiver) = oneshot::channel();
-        let request = self.raft.external_state_machine_request(move |state_machine: &mut StateMachine| {
-            // A cancelled request has given up its share, which limits the probes that wait here.
-            if !sender.is_closed() {
-                let _ = sender.send(prefetch::probe(state_machine.machine(), state_machine.store(), lookups));
-            }
-            Box::pin(std::future::ready(()))
+        // A cancelled request gives up its share and its probe is skipped, which limits the probes that wait here.
+        let probed = with_state(&self.raft, move |state_machine| {
+            prefetch::probe(state_machine.machine(), state_machine.store(), lookups)
         });
         // If Raft has stopped, the request itself reports that.
-        let _ = request.await;
-        receiver.await.unwrap_or_default()
+        probed.await.unwrap_or_default()
     }
 
     /// Returns the ready time of the oldest ready message in each queue, for up to `limit` queues. The result may be

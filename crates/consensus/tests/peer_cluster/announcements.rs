@@ -9,6 +9,7 @@ use dwell_consensus::peer::announcer::Announcer;
 use dwell_consensus::peer::apply_lag::ApplyLag;
 use dwell_consensus::peer::{PeerLinks, PeerMetrics};
 use dwell_consensus::proposer::{ProposeError, Proposer};
+use dwell_consensus::raft::handle::with_state;
 use dwell_consensus::raft::state_machine::StateMachine;
 use dwell_consensus::raft::timers::RaftTimers;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeId};
@@ -35,10 +36,7 @@ fn route(to: NodeId) -> Route {
 
 async fn adopted_format(cluster: &TestCluster) -> u32 {
     let raft = cluster.raft(1);
-    let format = raft.with_state_machine(|state_machine: &mut StateMachine| {
-        let format = state_machine.machine().command_format_applied();
-        Box::pin(async move { format })
-    });
+    let format = with_state(&raft, |state_machine: &mut StateMachine| state_machine.machine().command_format_applied());
     format.await.unwrap()
 }
 

@@ -126,6 +126,7 @@ async fn write_at_any(groups: &[Group]) -> NodeId {
 }
 
 /// Keeps a replica from applying entries until the returned sender is dropped.
+#[expect(clippy::disallowed_methods, reason = "the closure must be asynchronous, and the call is never cancelled")]
 async fn hold_apply(group: &Group) -> oneshot::Sender<()> {
     let (hold, released) = oneshot::channel();
     let (held, is_held) = oneshot::channel();

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dwell_consensus::raft::handle::Raft;
+use dwell_consensus::raft::handle::{Raft, with_state};
 use dwell_consensus::raft::log_store::LogStore;
 use dwell_consensus::raft::state_machine::{ApplyObserver, StateMachine};
 use dwell_consensus::types::{DEFAULT_GROUP, Proposal};
@@ -64,10 +64,6 @@ fn propose(command: Command) -> Proposal {
 
 /// Returns a description of a node's queues, for comparing replicas.
 pub async fn contents(raft: &Raft) -> String {
-    raft.with_state_machine(|state_machine: &mut StateMachine| {
-        let queues = format!("{:?}", state_machine.machine().queues("", None, 100));
-        Box::pin(async move { queues })
-    })
-    .await
-    .unwrap()
+    let describe = |state_machine: &mut StateMachine| format!("{:?}", state_machine.machine().queues("", None, 100));
+    with_state(raft, describe).await.unwrap()
 }
