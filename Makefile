@@ -26,10 +26,11 @@ test test-cluster: export PROPTEST_RNG_SEED ?= 1
 test: setup ## run the unit, model, transcript and API tests, and the main end-to-end tests; needs only Rust
 	$(CARGO) test --quiet --no-fail-fast $(KEPT_FEATURES) -- --test-threads=3 --skip slow::
 
-check: setup setup-check ## check formatting, module layers, protobuf, licenses, links, code excerpts, Clippy and rustdoc
+check: setup setup-check ## check formatting, module layers, log statements, protobuf, licenses, links, code excerpts, Clippy and rustdoc
 	cargo fmt --all --check
 	tools/check-layers
 	tools/check-excerpts
+	tools/check-logs
 	buf lint proto
 	buf breaking proto --against proto/baseline.binpb
 	cargo-deny --locked check bans licenses sources

@@ -597,7 +597,7 @@ impl Session {
         let ending = async { while self.channel_tasks.join_next().await.is_some() {} };
         if !clean_up(ending, cutoff.clone()).await {
             tracing::warn!(
-                client = ?self.from,
+                client = self.from.map(tracing::field::display),
                 "timed out requeuing an AMQP client's messages; they will be redelivered after the session timeout"
             );
             self.channel_tasks.shutdown().await;

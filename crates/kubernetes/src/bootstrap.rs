@@ -22,6 +22,7 @@
 use std::collections::BTreeMap;
 
 use dwell_storage::data_directory::enrolment::Phase;
+use dwell_transport::logging::list;
 
 /// The bootstrap phase that another pod reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,13 +65,15 @@ pub fn decide(own: Option<Phase>, ordinal: u32, bootstrap_nodes: u32, others: &B
         Some(Phase::Bootstrap) if has_cluster => Decision::Start,
         Some(Phase::Bootstrap) => match lacking(&|answer| *answer != PeerPhase::Empty) {
             none if none.is_empty() => Decision::Start,
-            lacking => Decision::Wait(format!("waiting until pods {lacking:?} are ready to bootstrap the cluster")),
+            lacking => {
+                Decision::Wait(format!("waiting until pods {} are ready to bootstrap the cluster", list(lacking)))
+            }
         },
         None if has_cluster => Decision::Join,
         None if ordinal >= bootstrap_nodes => Decision::Wait("waiting for a cluster to join".to_owned()),
         None => match lacking(&|_| true) {
             none if none.is_empty() => Decision::Bootstrap,
-            lacking => Decision::Wait(format!("waiting for pods {lacking:?} before bootstrapping the cluster")),
+            lacking => Decision::Wait(format!("waiting for pods {} before bootstrapping the cluster", list(lacking))),
         },
     }
 }

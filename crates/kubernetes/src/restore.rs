@@ -61,13 +61,14 @@ impl Restore {
         let progress = RestoreProgress::new(PROGRESS_INTERVAL, |line| tracing::info!("restoring {line}"));
         let restored = restore(&plan, &self.source.omit, &config, &progress).await.with_context(context)?;
         if !restored.omitted.is_empty() {
-            tracing::warn!(namespaces = ?restored.omitted, "namespaces of the original cluster were not restored");
+            let namespaces = restored.omitted.join(", ");
+            tracing::warn!(namespaces, "namespaces of the original cluster were not restored");
         }
         enrolment.write(&staging).with_context(context)?;
         commit(&staging, &self.config.data_dir, restored.cluster_id.0).with_context(context)?;
         tracing::info!(
             recovery_point_ms = restored.recovery_point_ms,
-            users = ?restored.users,
+            users = restored.users.join(", "),
             "restored the data; review its users; nothing is delivered until you run `dwell cluster resume`"
         );
         Ok(())

@@ -1,9 +1,10 @@
 //! Byte transport between clients and nodes: TCP, TLS, or a simulated network.
 //!
-//! The `log_throttle`, `write_gate` and `connection_limiter` modules are low-level building blocks. `connection`
-//! defines the [`Transport`] trait, which `tcp`, `tls` and `checksummed` implement. `keepalive` detects dead
-//! peers, and `channel`, `forwarding_channel` and `server` run gRPC over any transport.
+//! The [`logging`], `log_throttle`, `write_gate` and `connection_limiter` modules are low-level building blocks.
+//! `connection` defines the [`Transport`] trait, which `tcp`, `tls` and `checksummed` implement. `keepalive` detects
+//! dead peers, and `channel`, `forwarding_channel` and `server` run gRPC over any transport.
 
+pub mod logging;
 mod log_throttle;
 mod write_gate;
 mod connection_limiter;

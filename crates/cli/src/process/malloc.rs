@@ -39,11 +39,13 @@ fn restart_with(settings: &[(&str, &str)]) {
         return;
     }
 
+    let names = settings.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+
     // Since version 2.39, glibc removes the settings from the environment of a program that has file capabilities or a
     // set-ID bit. Without a record of the attempt, such a program would restart forever.
     let markers: Vec<_> = settings.iter().map(|(name, value)| (format!("_DWELL_{name}"), value)).collect();
     if markers.iter().any(|(marker, _)| env::var_os(marker).is_some()) {
-        tracing::warn!(?settings, "glibc has discarded allocator settings; the node may use more memory than budgeted");
+        tracing::warn!(names, "glibc has discarded allocator settings; the node may use more memory than budgeted");
         return;
     }
 
@@ -55,5 +57,5 @@ fn restart_with(settings: &[(&str, &str)]) {
         }
         Err(error) => error,
     };
-    tracing::warn!(%error, ?settings, "failed to tune the allocator; the node may use more memory than budgeted");
+    tracing::warn!(%error, names, "failed to tune the allocator; the node may use more memory than budgeted");
 }

@@ -176,7 +176,7 @@ impl Driver {
             let (sent, reason, hint) = match attempt {
                 Ok(stream) => {
                     if warn_after > FIRST_WARNING {
-                        tracing::info!(queue, ?outage, "consumer reconnected");
+                        tracing::info!(queue, outage_s = outage.as_secs(), "consumer reconnected");
                     }
                     return Ok(stream);
                 }
@@ -189,7 +189,7 @@ impl Driver {
                 return Err(self.core.deadline_error(perhaps_attached, reason));
             }
             if !has_deadline && outage >= warn_after {
-                tracing::warn!(queue, ?outage, %reason, "consumer is disconnected; reconnecting");
+                tracing::warn!(queue, outage_s = outage.as_secs(), %reason, "consumer is disconnected; reconnecting");
                 warn_after = outage + WARNING_INTERVAL;
             }
             tokio::time::sleep(delay).await;

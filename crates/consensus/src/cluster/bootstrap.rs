@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use dwell_machine::{Batch, Command, Identify};
 use dwell_proto::peer::{AnnounceRequest, ProposeRequest};
+use dwell_transport::logging::list;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -80,8 +81,8 @@ pub enum BootstrapBlocker {
     HasLog(NodeId),
     /// Some initial members are unreachable and may have data.
     #[error(
-        "cannot bootstrap a cluster from an empty disk: all initial members must be reachable, but nodes {0:?} are not \
-         responding"
+        "cannot bootstrap a cluster from an empty disk: all initial members must be reachable, but these nodes are not \
+         responding: {}", list(.0)
     )]
     Unreachable(Vec<NodeId>),
 }

@@ -72,10 +72,10 @@ impl MembershipChanges {
             }
             // openraft keeps replicating to a member's original address, so remove the node and add it again. The node
             // was already unreachable at its old address, so the group does not lose a working voter.
-            tracing::info!(node_id, ?address, "member address changed");
+            tracing::info!(node_id, peer = %address.peer, client = %address.client, "member address changed");
             self.remove_member(node_id).await?;
         }
-        tracing::info!(node_id, ?address, "adding member");
+        tracing::info!(node_id, peer = %address.peer, client = %address.client, "adding member");
         self.await_quorum(&members.voters).await?;
         self.change(ChangeMembers::AddNodes([(node_id, address.clone())].into())).await?;
         if !self.await_promotable(node_id, catch_up_timeout).await? {

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use dwell_proto::peer::transfer_leader_response::Refusal;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
@@ -214,8 +215,12 @@ impl LeadershipTransfer {
                 &TransferLeaderRequest::new(vote, successor, last),
             );
             let answer = self.network.links().calls(&address?.peer).ok()?.transfer_leader(request).await;
-            if !answer.as_ref().is_ok_and(|answer| answer.get_ref().refusal.is_none()) {
-                tracing::info!(successor, ?answer, "the successor did not accept the leadership transfer");
+            let refusal = match &answer {
+                Ok(answer) => answer.get_ref().refusal.as_ref().map(explain),
+                Err(status) => Some(status.message()),
+            };
+            if let Some(reason) = refusal {
+                tracing::info!(successor, reason, "the successor did not accept the leadership transfer");
                 return None;
             }
         }
@@ -238,5 +243,12 @@ impl LeadershipTransfer {
     fn other_leader(&self) -> Option<NodeId> {
         let leadership = self.leadership.borrow();
         leadership.leader.as_ref().map(|(leader, _)| *leader).filter(|leader| *leader != self.node_id)
+    }
+}
+
+fn explain(refusal: &Refusal) -> &'static str {
+    match refusal {
+        Refusal::VoteChanged(_) => "it has seen a newer election",
+        Refusal::LogNotFlushed(_) => "its log is behind",
     }
 }

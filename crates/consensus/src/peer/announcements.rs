@@ -156,14 +156,15 @@ impl Announcements {
     /// Records a member's announcement.
     pub fn record(&self, node_id: NodeId, announcement: Announcement) {
         let before = self.latest.lock().insert(node_id, announcement.clone());
-        // Compaction pressure and the numbers in `exhausted` change too often to be logged.
-        let compaction_pressure = announcement.compaction_pressure.clone();
-        let before = before.map(|before| {
-            let exhausted = before.exhausted.map(|reason| announcement.exhausted.clone().unwrap_or(reason));
-            Announcement { compaction_pressure, exhausted, ..before }
+
+        // The other fields describe passing states, which the member logs itself.
+        let Announcement { version, command_format, zone, .. } = announcement;
+        let is_known = before.is_some_and(|before| {
+            before.version == version && before.command_format == command_format && before.zone == zone
         });
-        if before.as_ref() != Some(&announcement) {
-            tracing::info!(node_id, ?announcement, "member announcement changed");
+        if !is_known {
+            let zone = Some(zone).filter(|zone| !zone.is_empty());
+            tracing::info!(node_id, version, format = command_format, zone, "a member announced its version");
         }
     }
 

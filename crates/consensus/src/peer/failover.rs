@@ -152,7 +152,8 @@ impl Failover {
         if probe(&*self.transport, &suspect.address).await == Verdict::Dead {
             self.campaign(suspect).await;
         } else {
-            tracing::info!(?suspect, "lost contact with the leader, but its process may still be running");
+            let leader = vote.leader_id.node_id;
+            tracing::info!(leader, "lost contact with the leader, but its process may still be running");
         }
         let mut watch = self.watch.lock();
         // Clear `probing` only if it still refers to this probe. The node may have started probing a newer leader in
@@ -183,13 +184,14 @@ impl Failover {
             return;
         }
         self.dead_leaders.inc();
-        tracing::info!(?suspect, "the leader is dead; starting an election unless another node has already done so");
+        let leader = suspect.vote.leader_id.node_id;
+        tracing::info!(leader, "the leader is dead; starting an election unless another node has already done so");
         // The request carries the dead leader's Raft vote. If there is already a newer candidate or leader, that vote
         // is stale and openraft ignores the request.
         let takeover = TransferLeaderRequest::new(suspect.vote, self.node, None);
         match self.raft.handle_transfer_leader(takeover).await {
             Ok(Ok(())) => {}
-            Ok(Err(refusal)) => tracing::info!(%refusal, "skipping the failover election"),
+            Ok(Err(refusal)) => tracing::debug!(%refusal, "skipping the failover election"),
             Err(fatal) => tracing::warn!(%fatal, "skipping the failover election: the group has stopped"),
         }
     }

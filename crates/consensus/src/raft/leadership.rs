@@ -76,7 +76,10 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, timers: RaftTimers)
             sender.send_if_modified(|current| {
                 let changed = *current != leadership;
                 if changed {
-                    tracing::info!(term = leadership.term, leader = ?leadership.leader, "leadership changed");
+                    match &leadership.leader {
+                        Some((leader, _)) => tracing::info!(term = leadership.term, leader, "a leader was elected"),
+                        None => tracing::info!(term = leadership.term, "waiting for a leader"),
+                    }
                     *current = leadership;
                     timers.mark_changed();
                 }

@@ -421,7 +421,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         timer.observe_duration();
         self.metrics.set_snapshot_bytes(snapshot.length());
-        tracing::info!(?snapshot, bytes = snapshot.length(), "snapshot installed");
+        tracing::info!(directory = %snapshot.directory().display(), bytes = snapshot.length(), "snapshot installed");
         self.observer.replaced(&self.machine);
         if let Some(begun) = self.begin_digest() {
             let _ = begun.await;

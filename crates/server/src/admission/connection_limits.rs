@@ -49,7 +49,7 @@ fn raise_file_limit() -> usize {
     if current != maximum
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
     {
-        tracing::warn!(%error, ?current, ?maximum, "failed to raise the open file limit");
+        tracing::warn!(%error, current, maximum, "failed to raise the open file limit");
     }
     known(getrlimit(Resource::Nofile).current)
 }

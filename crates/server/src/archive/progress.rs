@@ -1,6 +1,7 @@
 //! This node's view of the archive's progress, and the metrics that report it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use dwell_backup::GroupStatus;
@@ -22,6 +23,18 @@ pub enum Task {
     Log(GroupId),
     Base(GroupId),
     Retention,
+}
+
+impl fmt::Display for Task {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Task::Session => formatter.write_str("session"),
+            Task::Ownership => formatter.write_str("ownership"),
+            Task::Log(group_id) => write!(formatter, "log of group {group_id}"),
+            Task::Base(group_id) => write!(formatter, "base of group {group_id}"),
+            Task::Retention => formatter.write_str("retention"),
+        }
+    }
 }
 
 /// The progress of all Raft groups. Cheap to clone.
@@ -169,7 +182,7 @@ impl Progress {
         };
         self.errors.inc();
         if self.state.lock().errors.insert(task, error.to_string()).is_none() {
-            tracing::warn!(?task, %error, "failed to update the archive; retrying");
+            tracing::warn!(%task, %error, "failed to update the archive; retrying");
         }
     }
 

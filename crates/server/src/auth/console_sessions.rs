@@ -16,6 +16,7 @@ use dwell_machine::{Command, ConsoleSession, EndConsoleSessions, TouchConsoleSes
 use dwell_pools::Shares;
 use dwell_storage::data_directory::DataDirectory;
 use dwell_transport::Remote;
+use dwell_transport::logging::list;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
@@ -201,7 +202,8 @@ impl ConsoleSessions {
         }
         let unconfirmed = self.catalog_sync.confirm(|node_id| node_id != self.guard.group.node_id).await;
         if !unconfirmed.is_empty() {
-            tracing::warn!(nodes = ?unconfirmed, "some nodes have not confirmed a change to a console session");
+            let nodes = list(&unconfirmed);
+            tracing::warn!(nodes, "some nodes have not confirmed a change to a console session");
         }
         self.update_metric();
         Ok(())

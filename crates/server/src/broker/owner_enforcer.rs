@@ -138,12 +138,16 @@ impl OwnerEnforcer {
         let namespace = self.namespace.name();
         let kind = work.kind();
         let OwnedWork { name, owner, .. } = work;
+        let noun = match kind {
+            WorkKind::Schedule => "schedule",
+            WorkKind::Push => "push",
+        };
         match suspension {
             Some(suspension) => {
                 let reason = suspension.explain(kind, &owner.name);
-                tracing::warn!(namespace, ?kind, name, reason, "suspending a schedule or push");
+                tracing::warn!(namespace, name, reason, "suspending a {noun}");
             }
-            None => tracing::info!(namespace, ?kind, name, "lifting the suspension of a schedule or push"),
+            None => tracing::info!(namespace, name, "lifting the suspension of a {noun}"),
         }
         let command = SetSuspension { kind: kind.into(), name, owner, suspension: suspension.map(i32::from) };
         // There is no timeout, because an abandoned proposal could be applied after the next comparison.

@@ -100,7 +100,8 @@ async fn hand_over(group: Group, handicaps: Handicaps) {
         }
         // A node that cannot be called never learns who its successor is, so the result of the transfer proves nothing.
         if !group.leadership.borrow().is_local {
-            tracing::warn!(group_id, to, ?handicaps, "gave up leadership");
+            let Handicaps { lacks_connections, lacks_room, lacks_catalog } = handicaps;
+            tracing::warn!(group_id, to, lacks_connections, lacks_room, lacks_catalog, "gave up leadership");
             return;
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dwell_machine::{Catalog, Command, DrainNode, NamespaceRecord, PlaceNamespace, Reply, SettleNamespace};
 use dwell_placement::{GroupPlacement, next_move};
+use dwell_transport::logging::list;
 
 use super::metrics::HostingMetrics;
 use crate::namespaces::cluster_view::{ClusterView, Leads, placed};
@@ -68,7 +69,9 @@ async fn step(cluster_view: &ClusterView, metrics: &HostingMetrics, move_bytes_p
     let place = PlaceNamespace { group_id: record.group_id, epoch: record.epoch, nodes: next.nodes.clone() };
     if commit(cluster_view, Command::PlaceNamespace(place)).await {
         let reason = next.reason.name();
-        tracing::info!(namespace = record.name, from = ?record.nodes, to = ?next.nodes, reason, "moving a namespace");
+        let from = list(&record.nodes);
+        let to = list(&next.nodes);
+        tracing::info!(namespace = record.name, from, to, reason, "moving a namespace");
     }
     true
 }

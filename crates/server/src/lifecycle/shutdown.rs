@@ -93,7 +93,10 @@ impl Shutdown {
             std::future::pending::<()>().await;
         });
         tokio::select! {
-            _ = prepared => tracing::warn!(?max_wait, "shutdown timed out; exiting with calls still in flight"),
+            _ = prepared => {
+                let timeout_ms = max_wait.as_millis() as u64;
+                tracing::warn!(timeout_ms, "shutdown timed out; exiting with calls still in flight");
+            }
             () = signals.repeated() => tracing::warn!("received a second shutdown signal; exiting immediately"),
         }
     }

@@ -122,7 +122,7 @@ impl Eraser {
         let problems = pass.attempt(files).await;
         match problems.first() {
             Some(first) => tracing::warn!(problems = problems.len(), %first, "erasure is incomplete; retrying"),
-            None => tracing::info!(elapsed = ?pass.started.elapsed(), "erased deleted data"),
+            None => tracing::info!(elapsed_s = pass.started.elapsed().as_secs(), "erased deleted data"),
         }
         let (is_complete, mut state) = (problems.is_empty(), self.state.lock());
         if is_complete {

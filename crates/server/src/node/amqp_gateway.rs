@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dwell_amqp::{Backend, DEFAULT_PORT, Gateway, GatewayOptions, listen_on_loopback};
 use dwell_pools::DeliveryMemory;
+use dwell_transport::logging::list;
 use dwell_transport::{Incoming, Transport};
 use prometheus::Registry;
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ pub(crate) async fn listen(config: &Config, transport: &dyn Transport) -> Result
             }
         },
     };
-    tracing::info!(?addresses, "listening for AMQP 0-9-1 clients");
+    tracing::info!(addresses = list(&addresses), "listening for AMQP 0-9-1 clients");
     Ok(Some(incoming))
 }
 

@@ -63,7 +63,12 @@ impl InitialUsers {
             match propose_as_leader(&group, &put).await {
                 Some(Reply::Done) => tracing::info!(user = put.user, "created the initial user"),
                 Some(Reply::Refused(Refusal::NotTheFirstUser | Refusal::UserExists { .. })) => {}
-                Some(reply) => return tracing::error!(user = put.user, ?reply, "failed to create the initial user"),
+                Some(Reply::Refused(refusal)) => {
+                    return tracing::error!(user = put.user, %refusal, "failed to create the initial user");
+                }
+                Some(_) => {
+                    return tracing::error!(user = put.user, "failed to create the initial user: unexpected reply");
+                }
                 None => return,
             }
         }

@@ -165,8 +165,8 @@ impl Opener {
         let is_loss_accepted =
             self.directory.replicas().is_loss_accepted(DEFAULT_GROUP).map_err(|error| self.failed(error))?;
         self.proceed(Inventory { log, vote, is_loss_accepted, ..Inventory::INTACT }, &fault)?;
-        let quarantine = self.directory.quarantine_log()?;
-        tracing::error!(fault, ?quarantine, "the Raft log is unusable; starting with an empty log");
+        let quarantine = self.directory.quarantine_log()?.map(|path| path.display().to_string());
+        tracing::error!(fault, quarantine, "the Raft log is unusable; starting with an empty log");
         Ok(Log::open(&path, options)?)
     }
 

@@ -86,6 +86,11 @@ impl Snapshot {
         metadata.filter(|metadata| metadata.nlink() == 1).map(|metadata| metadata.len()).sum()
     }
 
+    /// Returns the directory that holds the snapshot's files.
+    pub fn directory(&self) -> &Path {
+        &self.directory.path
+    }
+
     /// Returns the path of a snapshot file. The caller must not modify the file.
     pub fn path(&self, file: &SnapshotFile) -> PathBuf {
         self.directory.path.join(&file.name)
@@ -125,11 +130,6 @@ impl Snapshot {
                 self.corruption.report(CorruptPart::Snapshot, error);
             }
         })
-    }
-
-    /// Returns the directory that holds the snapshot's files.
-    pub(crate) fn directory(&self) -> &Path {
-        &self.directory.path
     }
 
     /// Creates the directory `target`, populates it with every snapshot file except the manifest, and syncs it to disk.

@@ -241,7 +241,7 @@ async fn a_majority_with_empty_disks_does_not_bootstrap_a_second_cluster() {
     let wait_for_all = async || {
         for node in emptied(&cluster) {
             let reason = unready(node).await.unwrap_or_default();
-            if !reason.contains("all initial members must be reachable, but nodes [1] are not responding") {
+            if !reason.contains("all initial members must be reachable, but these nodes are not responding: 1") {
                 return false;
             }
         }

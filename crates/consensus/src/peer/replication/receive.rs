@@ -66,7 +66,7 @@ async fn next_request(mut incoming: Incoming) -> Option<(AppendEntriesRequest<Ty
     };
     // Log divergence and low disk space are reported separately, so do not warn each time the leader retries.
     if incoming.watch.group.history.divergence().is_none() && refusal.code() != Code::ResourceExhausted {
-        tracing::warn!(from, %refusal, "append request refused");
+        tracing::warn!(from, reason = refusal.message(), "append request refused");
     }
     incoming.watch.ended = true;
     *incoming.refusal.lock() = Some(refusal);

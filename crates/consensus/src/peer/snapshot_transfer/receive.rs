@@ -55,7 +55,8 @@ pub(crate) async fn install_snapshot(
     let received = group.removed.run_until_cancelled(reception).await;
     let snapshot = received.ok_or_else(|| stopped("the replica was closed"))??;
     let meta = meta(&snapshot)?;
-    tracing::info!(?snapshot, last = ?meta.last_log_id, bytes = snapshot.length(), "snapshot received");
+    let index = meta.last_log_id.map(|log_id| log_id.index);
+    tracing::info!(directory = %snapshot.directory().display(), index, bytes = snapshot.length(), "snapshot received");
     let snapshot = openraft::Snapshot { meta, snapshot };
     let answer = group.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
     Ok(wire::InstallSnapshotResponse { vote: Some(vote_to_wire(&answer.vote)) })

@@ -54,7 +54,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         };
         timer.observe_duration();
         self.metrics.set_snapshot_bytes(snapshot.length());
-        tracing::info!(?snapshot, bytes = snapshot.length(), "snapshot created");
+        tracing::info!(directory = %snapshot.directory().display(), bytes = snapshot.length(), "snapshot created");
         self.built.send_replace(BuiltSnapshot::of(&snapshot)?);
         // Read the metadata from the snapshot, which may include entries applied after the builder was created.
         Ok(RaftSnapshot { meta: snapshot_meta(&snapshot)?, snapshot })

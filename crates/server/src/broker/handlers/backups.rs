@@ -92,15 +92,16 @@ impl BackupsHandler {
             () = self.stopping.draining() => Err(BackupError::Stopped),
         };
         let (duration, now_ms) = (started.elapsed(), self.clock.wall_ms());
+        let duration_ms = duration.as_millis() as u64;
         let namespace = self.namespace.name();
         match sent {
             Ok(Sent { index, bytes }) => {
                 self.backups.metrics.completed(now_ms, duration);
-                tracing::info!(namespace, index, bytes, ?duration, "backup sent");
+                tracing::info!(namespace, index, bytes, duration_ms, "backup sent");
             }
             Err(error) => {
                 self.backups.metrics.failed(now_ms);
-                tracing::warn!(namespace, %error, ?duration, "backup failed");
+                tracing::warn!(namespace, %error, duration_ms, "backup failed");
                 // Send the error on a best-effort basis, because the client may have disconnected or stopped reading.
                 let report = parts.send(Err(RequestError::from(error).into()));
                 let _ = tokio::time::timeout(STALL_LIMIT, report).await;

@@ -6,6 +6,7 @@ use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::types::NodeId;
 use dwell_machine::{AuthMethods, Command, ConsoleSession, Permission, PutUser, RemoveUser, Reply, UserRecord};
 use dwell_proto::v1;
+use dwell_transport::logging::list;
 use prost::Message as _;
 
 use crate::auth::{Secret, hash};
@@ -172,7 +173,8 @@ impl UsersHandler {
         // that attempt may not have reached the other nodes yet.
         let unconfirmed = self.catalog_sync.confirm(|_| true).await;
         if !unconfirmed.is_empty() {
-            tracing::warn!(nodes = ?unconfirmed, "some nodes have not confirmed a change to the users");
+            let nodes = list(&unconfirmed);
+            tracing::warn!(nodes, "some nodes have not confirmed a change to the users");
         }
         self.owner_gate.wait(self.executor.group()).await?;
         Ok((accepted(reply)?, unconfirmed))
