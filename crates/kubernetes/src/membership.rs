@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dwell_admin::{MoveTimeout, Report, drain};
 use dwell_client::{Client, Error, Member};
+use dwell_transport::logging::Outage;
 use futures::future::join_all;
 
 use crate::quorum::{Layout, is_responsive};
@@ -20,8 +21,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Ensures that this pod's node is a voting member and is registered with its current addresses. Retries until
 /// successful. The node may be new, or may have been removed while it was down.
 pub async fn ensure_member(client: &Client, topology: &Topology, node_id: u64) {
+    let mut outage = Outage::begin();
     while let Err(error) = try_ensure_member(client, topology, node_id).await {
-        tracing::warn!(%error, "failed to register this node as a voting member; retrying");
+        // The first attempts fail while the other pods start.
+        if outage.should_warn() {
+            tracing::warn!(%error, "failed to register this node as a voting member; retrying");
+        } else {
+            tracing::info!(%error, "this node is not registered as a voting member yet; retrying");
+        }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

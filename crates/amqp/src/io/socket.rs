@@ -37,7 +37,7 @@ pub async fn read_protocol_header(socket: &mut Socket, version_warnings: &LogThr
     if matches!(greeting, [b'A', b'M', b'Q', b'P', _, 1, 0, 0])
         && let Some(times) = version_warnings.should_log()
     {
-        tracing::warn!(
+        tracing::info!(
             from = socket.remote().address.map(tracing::field::display),
             times,
             "refused a client that asked for AMQP 1.0; use an AMQP 0-9-1 client, such as spring-boot-starter-rabbitmq"

@@ -276,7 +276,7 @@ impl ClusterClock {
         state.update_time(moment.monotonic_us, now);
         let is_known = state.model.is_some();
         let status = state.status(self.node_id, moment);
-        state.log_changes(self.node_id, now, &status);
+        state.log_changes(self.node_id, now, &status, moment.monotonic_us);
         drop(state);
         self.metrics.export(&status);
         if let Some((checkpoints, cluster_us)) = self.checkpoints.as_ref().zip(status.cluster_us) {

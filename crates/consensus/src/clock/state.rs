@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dwell_transport::logging::WARNING_DELAY;
+
 use super::agreement::{Agreement, Source, TOLERANCE_US, agree};
 use super::checkpoint::Checkpoint;
 use super::drift::DriftEstimator;
@@ -96,6 +98,24 @@ struct Logged {
     wrong: BTreeSet<NodeId>,
     is_off: bool,
     is_unknown: bool,
+    /// The monotonic time since which the node has needed a majority of the clocks and had none.
+    without_majority_since_us: Option<i64>,
+    has_warned_of_majority: bool,
+}
+
+impl Logged {
+    /// Returns `true` once in each period without a majority of the clocks, if it lasts. Under load, a few late
+    /// responses are enough to begin such a period.
+    fn should_warn_of_majority(&mut self, lacks_majority: bool, now_us: i64) -> bool {
+        if !lacks_majority {
+            self.without_majority_since_us = None;
+            self.has_warned_of_majority = false;
+            return false;
+        }
+
+        let lasted_us = now_us - *self.without_majority_since_us.get_or_insert(now_us);
+        lasted_us >= WARNING_DELAY.as_micros() as i64 && !std::mem::replace(&mut self.has_warned_of_majority, true)
+    }
 }
 
 impl State {
@@ -254,15 +274,12 @@ impl State {
         let saved_us = self.saved().map(|checkpoint| checkpoint.at(now_us));
         let Some(from_us) = saved_us.or(self.trusts_local_clock.then_some(moment.wall_us)) else {
             if !std::mem::replace(&mut self.logged.is_unknown, true) {
-                tracing::warn!(
-                    "cluster time is unknown; rejecting commands until a majority of the nodes is running with \
-                     synchronized clocks"
-                );
+                tracing::info!("cluster time is unknown; rejecting commands until a majority of the clocks agrees");
             }
             return;
         };
         let from_us = from_us.max(self.last_known_us());
-        tracing::warn!(
+        tracing::info!(
             cluster_us = from_us,
             from_checkpoint = saved_us.is_some(),
             "no majority agreement among node clocks; resuming cluster time from this node's clock"
@@ -381,21 +398,23 @@ impl State {
     }
 
     /// Logs changes in the clock mode, the set of outliers, and the cluster time error.
-    pub fn log_changes(&mut self, own_id: NodeId, now: &GroupView, status: &ClockStatus) {
+    pub fn log_changes(&mut self, own_id: NodeId, now: &GroupView, status: &ClockStatus, now_us: i64) {
         let logged = &mut self.logged;
         let mode = status.mode;
+        let clocks = status.nodes.len();
         if let Some(before) = logged.mode.replace(mode).filter(|before| *before != mode) {
-            let clocks = status.nodes.len();
-            match mode {
-                ClockMode::Holdover => tracing::warn!(
-                    from = before.name(),
-                    clocks,
-                    voters = now.voters.len(),
-                    "no majority of the clocks agrees; cluster time is in holdover on the leader's monotonic clock"
-                ),
-                _ => tracing::info!(from = before.name(), to = mode.name(), clocks, "clock mode changed"),
-            }
+            tracing::info!(from = before.name(), to = mode.name(), clocks, "clock mode changed");
         }
+
+        let is_rejecting = mode == ClockMode::Unset && logged.is_unknown;
+        if logged.should_warn_of_majority(is_rejecting || mode == ClockMode::Holdover, now_us) {
+            let effect = match is_rejecting {
+                true => "cluster time is unknown, so commands are rejected",
+                false => "cluster time is in holdover on the leader's monotonic clock",
+            };
+            tracing::warn!(clocks, voters = now.voters.len(), "no majority of the clocks agrees; {effect}");
+        }
+
         for node in &status.nodes {
             let is_wrong = mode == ClockMode::Agreed && now.voters.contains(&node.node_id) && !node.agrees;
             if is_wrong && logged.wrong.insert(node.node_id) {
@@ -423,5 +442,23 @@ impl State {
                 false => tracing::info!(error_ms, "cluster time is back in sync with the majority of node clocks"),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_lack_of_a_majority_is_a_warning() {
+        let delay_us = WARNING_DELAY.as_micros() as i64;
+        let mut logged = Logged::default();
+        assert!(!logged.should_warn_of_majority(true, 0));
+        assert!(!logged.should_warn_of_majority(true, delay_us - 1));
+        assert!(!logged.should_warn_of_majority(false, delay_us));
+
+        assert!(!logged.should_warn_of_majority(true, 2 * delay_us));
+        assert!(logged.should_warn_of_majority(true, 3 * delay_us));
+        assert!(!logged.should_warn_of_majority(true, 4 * delay_us));
     }
 }

@@ -33,13 +33,12 @@ use std::time::Duration;
 
 use dwell_machine::{Batch, Command, Identify};
 use dwell_proto::peer::{AnnounceRequest, ProposeRequest};
-use dwell_transport::logging::list;
+use dwell_transport::logging::{Outage, list};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use tonic::Code;
 
 use crate::identity::ClusterId;
@@ -53,11 +52,9 @@ use crate::types::{NodeAddress, NodeId, TypeConfig};
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The time that a leader has to commit the barrier entry.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time to wait before logging a warning that the bootstrap is blocked. It is long enough for nodes that start
-/// together to finish bootstrapping.
-const WARNING_DELAY: Duration = Duration::from_secs(2);
-/// The interval between repeated warnings that the bootstrap is blocked.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The time to wait before logging that the bootstrap is blocked. It is long enough for nodes that start together to
+/// finish bootstrapping.
+const LOG_DELAY: Duration = Duration::from_secs(2);
 
 /// The reason why the bootstrap cannot proceed yet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -131,7 +128,7 @@ impl Bootstrap {
     async fn agree(self, members: BTreeMap<NodeId, NodeAddress>) {
         let mut before = None;
         let mut is_fenced = true;
-        let mut blocked: Option<(BootstrapBlocker, Instant)> = None;
+        let mut blocked: Option<Blocked> = None;
         while self.raft.is_initialized().await.is_ok_and(|initialized| !initialized) {
             let response = self.poll_peers(&members).await;
             let now = evaluate(&response);
@@ -153,7 +150,7 @@ impl Bootstrap {
                     break;
                 }
                 Ok(_) => {}
-                Err(blocker) => warn_if_persistent(&mut blocked, blocker),
+                Err(blocker) => log_if_persistent(&mut blocked, blocker),
             }
             *self.blocker.lock() = now.as_ref().err().cloned();
             let may_have_leader = !matches!(now, Ok(_) | Err(BootstrapBlocker::Unreachable(_)));
@@ -222,16 +219,24 @@ type BootstrapError = RaftError<TypeConfig, InitializeError<TypeConfig>>;
 /// The result of polling another initial member for its version and state.
 type PollResult = Result<Announcement, tonic::Status>;
 
-/// Periodically logs why the bootstrap is blocked, for as long as the same cause persists.
-fn warn_if_persistent(blocked: &mut Option<(BootstrapBlocker, Instant)>, blocker: &BootstrapBlocker) {
+/// The current obstacle to the bootstrap, and what has been logged about it.
+struct Blocked {
+    blocker: BootstrapBlocker,
+    outage: Outage,
+    is_logged: bool,
+}
+
+/// Logs why the bootstrap is blocked once the same cause has persisted: first as information, and later as a warning.
+fn log_if_persistent(blocked: &mut Option<Blocked>, blocker: &BootstrapBlocker) {
     match blocked {
-        Some((previous, since)) if previous == blocker => {
-            if since.elapsed() >= WARNING_DELAY {
+        Some(known) if known.blocker == *blocker => {
+            if known.outage.should_warn() {
                 tracing::warn!(%blocker, "cluster bootstrap is blocked");
-                *since += WARNING_INTERVAL;
+            } else if known.outage.elapsed() >= LOG_DELAY && !std::mem::replace(&mut known.is_logged, true) {
+                tracing::info!(%blocker, "waiting to bootstrap the cluster");
             }
         }
-        _ => *blocked = Some((blocker.clone(), Instant::now())),
+        _ => *blocked = Some(Blocked { blocker: blocker.clone(), outage: Outage::begin(), is_logged: false }),
     }
 }
 
@@ -292,15 +297,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_persistent_blocker_is_logged_periodically() {
-        let mut blocked = None;
+    async fn a_persistent_blocker_is_logged_and_later_becomes_a_warning() {
         let blocker = BootstrapBlocker::Unreachable(vec![2]);
-        warn_if_persistent(&mut blocked, &blocker);
-        let begun = blocked.clone();
-        warn_if_persistent(&mut blocked, &blocker);
-        assert_eq!(blocked, begun, "the blocker should not be logged yet");
-        tokio::time::advance(WARNING_DELAY).await;
-        warn_if_persistent(&mut blocked, &blocker);
-        assert_ne!(blocked, begun);
+        let mut blocked = None;
+        let mut observe = || {
+            log_if_persistent(&mut blocked, &blocker);
+            let known = blocked.as_ref().unwrap();
+            (known.is_logged, known.outage.has_warned())
+        };
+        assert_eq!(observe(), (false, false));
+        assert_eq!(observe(), (false, false));
+
+        tokio::time::advance(LOG_DELAY).await;
+        assert_eq!(observe(), (true, false));
+
+        tokio::time::advance(dwell_transport::logging::WARNING_DELAY).await;
+        assert_eq!(observe(), (true, true));
     }
 }

@@ -154,7 +154,7 @@ impl CatalogSync {
                     break;
                 }
             }
-            tracing::warn!("`default` has not caught up with a leader; using the stored namespaces and users");
+            tracing::info!("`default` has not caught up with a leader; using the stored namespaces and users");
             (self.0.reload)().await;
             self.0.has_started.send_replace(true);
             std::future::pending().await

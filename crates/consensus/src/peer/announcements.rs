@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use dwell_machine::{COMMAND_FORMAT, Command};
 use dwell_proto::peer as wire;
+use dwell_transport::logging::Outage;
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use tonic::Status;
 
 use super::links::PeerLinks;
@@ -26,8 +26,6 @@ use crate::types::{GroupId, NodeAddress, NodeId};
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The longest timeout for an announcement request while cluster time is unknown.
 const STARTUP_RESPONSE_TIMEOUT_MAX: Duration = Duration::from_secs(2);
-/// The number of consecutive polls that a member must miss before a warning is logged.
-const FAILURES_BEFORE_WARNING: u32 = 4;
 
 /// The status that a cluster member most recently reported about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -97,8 +95,8 @@ impl UnsupportedCommand {
 #[derive(Debug, Clone, Default)]
 pub struct Announcements {
     latest: Arc<Mutex<BTreeMap<NodeId, Announcement>>>,
-    /// For each member, the number of consecutive failed polls and the time of the first failure.
-    failures: Arc<Mutex<BTreeMap<NodeId, (u32, Instant)>>>,
+    /// The members that did not respond to the last poll.
+    failures: Arc<Mutex<BTreeMap<NodeId, Outage>>>,
     /// The newest command format found in the applied log. All members support it, including those that are currently
     /// unreachable.
     applied: Arc<AtomicU32>,
@@ -121,7 +119,7 @@ impl Announcements {
 
     /// Returns how long a member has been unresponsive, or `None` if it responded to the last poll.
     pub fn since_last_contact(&self, node_id: NodeId) -> Option<Duration> {
-        self.failures.lock().get(&node_id).map(|(_, since)| since.elapsed())
+        self.failures.lock().get(&node_id).map(Outage::elapsed)
     }
 
     /// Returns a member's latest announcement, or `None` if none has been received since this node started.
@@ -231,18 +229,16 @@ impl Announcements {
         clock.conclude(&group_view(raft), Round::Over);
     }
 
-    /// Records that a request for a member's status failed. Logs a warning once per outage.
+    /// Records that a request for a member's status failed. Logs one warning if the outage lasts.
     fn record_failure(&self, node_id: NodeId, status: &Status) {
         let mut failures = self.failures.lock();
-        let (silence, _) = failures.entry(node_id).or_insert((0, Instant::now()));
-        *silence = silence.saturating_add(1);
-        if *silence == FAILURES_BEFORE_WARNING {
+        if failures.entry(node_id).or_insert_with(Outage::begin).should_warn() {
             tracing::warn!(node_id, reason = status.message(), "cluster member is not responding");
         }
     }
 
     fn record_success(&self, node_id: NodeId) {
-        if self.failures.lock().remove(&node_id).is_some_and(|(silence, _)| silence >= FAILURES_BEFORE_WARNING) {
+        if self.failures.lock().remove(&node_id).is_some_and(|outage| outage.has_warned()) {
             tracing::info!(node_id, "a member is responding again");
         }
     }

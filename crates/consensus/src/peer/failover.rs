@@ -192,7 +192,7 @@ impl Failover {
         match self.raft.handle_transfer_leader(takeover).await {
             Ok(Ok(())) => {}
             Ok(Err(refusal)) => tracing::debug!(%refusal, "skipping the failover election"),
-            Err(fatal) => tracing::warn!(%fatal, "skipping the failover election: the group has stopped"),
+            Err(fatal) => tracing::debug!(%fatal, "skipping the failover election: the group has stopped"),
         }
     }
 }

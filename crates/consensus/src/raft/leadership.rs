@@ -110,7 +110,8 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, timers: RaftTimers)
 /// openraft has no call for this, so the node votes for [`NOBODY`] in the next term. Such a vote cannot elect anyone,
 /// whatever log it claims, and openraft lets a real candidate of that term supersede it.
 async fn step_down(raft: Raft, term: u64) {
-    tracing::warn!(term, "stepping down because a majority has stopped responding");
+    // One stall can cause this. A majority that stays away is reported separately.
+    tracing::info!(term, "stepping down because a majority has stopped responding");
     let vote = Vote::new(term + 1, NOBODY);
     let mut request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 0)));
     // A late acknowledgement may have renewed the leader lease, which would otherwise reject the vote.

@@ -9,6 +9,7 @@ use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::types::GroupId;
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::v1;
+use dwell_transport::logging::Outage;
 use parking_lot::Mutex;
 use prometheus::{IntCounter, Registry};
 use tokio::time::Instant;
@@ -58,7 +59,8 @@ struct State {
     wants_read: bool,
     /// Whether each of this node's replicas leads, and since when that has been so.
     replicas: BTreeMap<GroupId, (bool, Instant)>,
-    errors: BTreeMap<Task, String>,
+    /// The latest error of each task that is failing.
+    errors: BTreeMap<Task, (String, Outage)>,
     /// Counts this node's own changes to `statuses`.
     version: u64,
 }
@@ -174,15 +176,22 @@ impl Progress {
         self.state.lock().statuses.values().copied().collect()
     }
 
-    /// Records the outcome of a task. Only the first of consecutive errors is logged.
+    /// Records the outcome of a task. Logs the first of consecutive errors, and one warning if they last.
     pub fn report(&self, task: Task, error: Option<ArchiveError>) {
         let Some(error) = error else {
             self.state.lock().errors.remove(&task);
             return;
         };
         self.errors.inc();
-        if self.state.lock().errors.insert(task, error.to_string()).is_none() {
-            tracing::warn!(%task, %error, "failed to update the archive; retrying");
+
+        let mut state = self.state.lock();
+        let (latest, outage) = state.errors.entry(task).or_insert_with(|| {
+            tracing::info!(%task, %error, "failed to update the archive; retrying");
+            (String::new(), Outage::begin())
+        });
+        *latest = error.to_string();
+        if outage.should_warn() {
+            tracing::warn!(%task, %error, "still cannot update the archive; retrying");
         }
     }
 
@@ -201,7 +210,7 @@ impl Progress {
         let lag_ms = led().filter_map(|group_id| state.lag_ms(group_id, now_ms)).max().unwrap_or(0) as i64;
         let recovery_point_ms =
             led().map(|group_id| state.point_ms(group_id)).min().flatten().map(|at_ms| at_ms as i64);
-        let error = state.errors.values().next().cloned().unwrap_or_default();
+        let error = state.errors.values().next().map(|(error, _)| error.clone()).unwrap_or_default();
         v1::ArchiveStatus { recovery_point_ms, lag_ms, error, gaps: self.gaps.get() }
     }
 }

@@ -203,7 +203,7 @@ impl ConsoleSessions {
         let unconfirmed = self.catalog_sync.confirm(|node_id| node_id != self.guard.group.node_id).await;
         if !unconfirmed.is_empty() {
             let nodes = list(&unconfirmed);
-            tracing::warn!(nodes, "some nodes have not confirmed a change to a console session");
+            tracing::info!(nodes, "some nodes have not confirmed a change to a console session");
         }
         self.update_metric();
         Ok(())

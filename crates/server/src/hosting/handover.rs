@@ -101,7 +101,7 @@ async fn hand_over(group: Group, handicaps: Handicaps) {
         // A node that cannot be called never learns who its successor is, so the result of the transfer proves nothing.
         if !group.leadership.borrow().is_local {
             let Handicaps { lacks_connections, lacks_room, lacks_catalog } = handicaps;
-            tracing::warn!(group_id, to, lacks_connections, lacks_room, lacks_catalog, "gave up leadership");
+            tracing::info!(group_id, to, lacks_connections, lacks_room, lacks_catalog, "gave up leadership");
             return;
         }
     }

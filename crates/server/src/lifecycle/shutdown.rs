@@ -123,7 +123,7 @@ async fn hand_over(group: &Group) {
         Err(MembershipError::NoSuccessor(_)) => {
             tracing::info!(group_id, "no node is available to take over leadership")
         }
-        Err(error) => tracing::warn!(group_id, %error, "failed to transfer leadership"),
+        Err(error) => tracing::info!(group_id, %error, "failed to transfer leadership"),
     }
 }
 

@@ -14,6 +14,7 @@ use dwell_metrics::RegistryExt as _;
 use dwell_proto::v1;
 use dwell_storage::data_directory::{DataDirectory, ErasureRecord};
 use dwell_storage::state::StateResources;
+use dwell_transport::logging::WARNING_DELAY;
 use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::time::{Instant, sleep};
@@ -121,6 +122,10 @@ impl Eraser {
     async fn attempt(&self, pass: &mut Pass, files: &NodeFiles) -> bool {
         let problems = pass.attempt(files).await;
         match problems.first() {
+            // An election or a restart can interrupt a pass.
+            Some(first) if pass.started.elapsed() < WARNING_DELAY => {
+                tracing::info!(problems = problems.len(), %first, "erasure is incomplete; retrying");
+            }
             Some(first) => tracing::warn!(problems = problems.len(), %first, "erasure is incomplete; retrying"),
             None => tracing::info!(elapsed_s = pass.started.elapsed().as_secs(), "erased deleted data"),
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use dwell_consensus::types::NodeId;
 use dwell_machine::NamespaceRecord;
 use dwell_proto::DEFAULT_NAMESPACE;
+use dwell_transport::logging::{Outage, WARNING_DELAY};
 
 use crate::forced_scale_down::ForcedScaleDown;
 use crate::namespaces::cluster_view::ClusterView;
@@ -87,12 +88,20 @@ pub fn outage_suffix(cluster_view: &ClusterView, namespace: Option<&str>) -> Str
     }
 }
 
-/// Logs the namespaces without a majority whenever they or the remedy change. Never completes.
+/// Logs the namespaces without a majority once an outage has lasted, and whenever they or the remedy change.
+/// Never completes.
 pub async fn log_outages(cluster_view: &ClusterView) {
     let mut logged = None;
+    let mut ongoing: Option<Outage> = None;
     loop {
         tokio::time::sleep(LOG_CHECK_INTERVAL).await;
         let outage = current_outage(cluster_view);
+        if outage.is_none() {
+            ongoing = None;
+        } else if ongoing.get_or_insert_with(Outage::begin).elapsed() < WARNING_DELAY {
+            continue;
+        }
+
         if outage == logged {
             continue;
         }

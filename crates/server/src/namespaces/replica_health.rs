@@ -12,6 +12,7 @@ use dwell_consensus::raft::progress::STALL_TIMEOUT;
 use dwell_consensus::types::GroupId;
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::DEFAULT_NAMESPACE;
+use dwell_transport::logging::WARNING_DELAY;
 use parking_lot::Mutex;
 use prometheus::{IntGauge, Registry};
 use tokio::time::Instant;
@@ -148,18 +149,34 @@ impl ReplicaHealth {
         *lags = observed.collect();
     }
 
-    /// Updates the metrics and returns the IDs of the Raft groups whose local replica is unhealthy. Logs a warning for
-    /// each such group that is not already in `known`.
+    /// Updates the metrics and returns the IDs of the Raft groups whose local replica has a lasting fault. Logs a
+    /// warning for each such group that is not already in `known`.
     fn report(&self, groups: &[Group], known: &BTreeSet<GroupId>) -> BTreeSet<GroupId> {
         let faults: BTreeMap<_, _> =
             groups.iter().filter_map(|group| Some((group.group_id, self.fault(group)?))).collect();
-        for (group_id, fault) in faults.iter().filter(|(group_id, _)| !known.contains(group_id)) {
-            tracing::warn!(group_id, %fault, "cannot replicate from the leader");
+
+        let mut lasting = BTreeSet::new();
+        for (&group_id, fault) in &faults {
+            let is_lasting = match fault {
+                Fault::Diverged(_) => true,
+                Fault::Stalled { .. } => {
+                    self.0.lags.lock().get(&group_id).is_some_and(|lag| lag.since.elapsed() >= WARNING_DELAY)
+                }
+            };
+            if !is_lasting {
+                continue;
+            }
+
+            lasting.insert(group_id);
+            if !known.contains(&group_id) {
+                tracing::warn!(group_id, %fault, "cannot replicate from the leader");
+            }
         }
+
         let diverged = faults.values().filter(|fault| matches!(fault, Fault::Diverged(_))).count();
         self.0.diverged.set(diverged as i64);
         self.0.stalled.set((faults.len() - diverged) as i64);
-        faults.into_keys().collect()
+        lasting
     }
 }
 

@@ -75,7 +75,7 @@ impl Acceptor {
             callback();
         }
         if let Some(times) = self.log_throttle.should_log() {
-            tracing::warn!(%peer, problem, times, "TLS handshake failed (logged at most once per minute)");
+            tracing::info!(%peer, problem, times, "TLS handshake failed (logged at most once per minute)");
         }
     }
 

@@ -64,8 +64,10 @@ async fn next_request(mut incoming: Incoming) -> Option<(AppendEntriesRequest<Ty
         }
         Err(refusal) => refusal,
     };
-    // Log divergence and low disk space are reported separately, so do not warn each time the leader retries.
-    if incoming.watch.group.history.divergence().is_none() && refusal.code() != Code::ResourceExhausted {
+    // Log divergence and low disk space are reported separately, so do not warn each time the leader retries. A group
+    // that was deleted or has stopped is expected to refuse.
+    let is_expected = matches!(refusal.code(), Code::ResourceExhausted | Code::NotFound | Code::Unavailable);
+    if incoming.watch.group.history.divergence().is_none() && !is_expected {
         tracing::warn!(from, reason = refusal.message(), "append request refused");
     }
     incoming.watch.ended = true;

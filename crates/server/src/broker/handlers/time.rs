@@ -43,7 +43,7 @@ impl TimeHandler {
         let Reply::ClusterTimeSet(done) = self.executor.propose(Command::SetClusterTime(set)).await? else {
             return Err(RequestError::UnexpectedReply);
         };
-        tracing::warn!(
+        tracing::info!(
             before_ms = done.before_ms,
             after_ms = done.after_ms,
             leases = done.leases,

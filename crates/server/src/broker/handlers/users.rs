@@ -174,7 +174,7 @@ impl UsersHandler {
         let unconfirmed = self.catalog_sync.confirm(|_| true).await;
         if !unconfirmed.is_empty() {
             let nodes = list(&unconfirmed);
-            tracing::warn!(nodes, "some nodes have not confirmed a change to the users");
+            tracing::info!(nodes, "some nodes have not confirmed a change to the users");
         }
         self.owner_gate.wait(self.executor.group()).await?;
         Ok((accepted(reply)?, unconfirmed))
