@@ -25,6 +25,8 @@ pub mod collector;
 #[cfg(feature = "cluster")]
 pub mod login;
 #[cfg(feature = "cluster")]
+pub mod logs;
+#[cfg(feature = "cluster")]
 pub mod raw;
 #[cfg(feature = "cluster")]
 pub mod small_disk;

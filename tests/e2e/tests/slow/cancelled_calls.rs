@@ -2,6 +2,7 @@
 
 use dwell_proto::v1::{Attach, GetQueueCountsRequest, QueueSettings};
 use dwell_test_support::environment::{READY_TIMEOUT, STEADY, TestCluster};
+use dwell_test_support::logs::assert_clean_logs;
 use dwell_test_support::raw::{RawClient, message};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
@@ -45,4 +46,6 @@ async fn cancelled_calls_do_not_affect_other_calls_on_the_connection() {
         assert_eq!(consumer.ack(vec![lease]).await.unwrap().lost, []);
         consumer.close().await.unwrap();
     }
+
+    assert_clean_logs(&cluster);
 }
