@@ -269,11 +269,23 @@ fn frames() -> impl Strategy<Value = Vec<(u8, u16, Vec<u8>)>> {
 
 proptest! {
     #[test]
-    fn arbitrary_frames_are_answered_or_dropped(frames in frames(), is_open in any::<bool>()) {
+    fn arbitrary_frames_never_work_without_a_login_or_close_silently(frames in frames(), is_open in any::<bool>()) {
         let mut client = if is_open { Client::with(&[1]) } else { Client::greeted() };
         let kinds = [FrameKind::Method, FrameKind::Header, FrameKind::Body, FrameKind::Heartbeat];
-        client.send(frames.into_iter().map(|(kind, channel, payload)| {
-            Frame { kind: kinds[usize::from(kind)], channel, payload: payload.into() }
-        }));
+        for (kind, channel, payload) in frames {
+            let before = client.0.stage;
+            let events = client.send([Frame { kind: kinds[usize::from(kind)], channel, payload: payload.into() }]);
+
+            let does_work = events.iter().any(|event| matches!(event, Event::OpenChannel(_) | Event::Execute(..)));
+            prop_assert!(!does_work || (is_open && before == Stage::Open), "{:?} in {:?}", events, before);
+            prop_assert!(before != Stage::Closed || events.is_empty(), "{:?} after the close", events);
+
+            let after = client.0.stage;
+            let has_ended = after != before && matches!(after, Stage::Closing | Stage::Closed);
+            let reports_end = events.iter().any(|event| {
+                matches!(event, Event::Send(0, Reply::CloseConnection(_)) | Event::CloseConnection | Event::Closed)
+            });
+            prop_assert_eq!(has_ended, reports_end, "{:?} from {:?} to {:?}", events, before, after);
+        }
     }
 }
