@@ -51,8 +51,11 @@ fn a_seed_gives_the_same_run_each_time() {
 
 #[test]
 fn message_loss_from_an_unsynced_log_is_detected() {
-    let report = first_report("lying-disks", 1);
-    assert!(report.contains("VIOLATION") || report.contains("UNFINISHED"), "{report}");
+    // A run can also fail because the cluster does not recover, which says nothing about the checkers.
+    let is_detected = (1..=SEEDS)
+        .map(|seed| simulate(seed, &["--sabotage", "lying-disks"]))
+        .any(|run| !run.status.success() && String::from_utf8_lossy(&run.stderr).contains("VIOLATION"));
+    assert!(is_detected, "no seed violated an invariant");
 }
 
 #[test]
