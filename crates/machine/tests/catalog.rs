@@ -51,11 +51,16 @@ fn creation(name: &str, replicas: u32, zones: &[&str], nodes: &[u64]) -> CreateN
         quotas: Quotas { queues: 7, ..Quotas::default() },
         bootstrap_nodes,
         origin: 0,
+        creator: String::new(),
     }
 }
 
 fn create(name: &str) -> Command {
     Command::CreateNamespace(creation(name, 1, &[], &[1]))
+}
+
+fn create_as(creator: &str, name: &str) -> Command {
+    Command::CreateNamespace(CreateNamespace { creator: creator.into(), ..creation(name, 1, &[], &[1]) })
 }
 
 fn delete(name: &str) -> Command {
@@ -207,11 +212,31 @@ fn namespace_permissions_are_limited_across_all_users() {
     node.add_user("late");
     let refused = Reply::Refused(Refusal::TooManyPermissions { limit: NAMESPACE_PERMISSIONS_MAX });
     assert_eq!(node.run(permit("late", "0", "x")), refused);
+    assert_eq!(node.run(create_as("late", "new")), refused);
+    assert!(node.machine.catalog().get("new").is_none());
     for command in
         [permit("late", "default", "x"), permit("0", "0", "y"), permit("0", "0", ""), permit("late", "0", "x")]
     {
         assert_eq!(node.run(command), Reply::Done);
     }
+}
+
+#[test]
+fn only_the_creator_gets_permissions_in_a_new_namespace() {
+    let mut node = Node::new();
+    node.add_user("ann");
+    node.add_user("bob");
+
+    assert!(matches!(node.run(create_as("ann", "shop")), Reply::Namespace { created: true, .. }));
+    assert!(matches!(node.run(create_as("bob", "shop")), Reply::Namespace { created: false, .. }));
+    assert!(matches!(node.run(create_as("unknown", "mail")), Reply::Namespace { created: true, .. }));
+
+    node.reopen();
+    let users = node.machine.users(None, 10);
+    let [ann, bob] = &users[..] else { panic!("{users:?}") };
+    assert_eq!(ann.namespaces.len(), 1);
+    assert_eq!(ann.namespaces["shop"], Permission::all());
+    assert!(bob.namespaces.is_empty());
 }
 
 #[test]

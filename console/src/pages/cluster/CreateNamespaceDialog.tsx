@@ -47,7 +47,7 @@ export function CreateNamespaceDialog() {
       </div>
       {typeof session.value === "object" && session.value.user && (
         <Notice tone="info">
-          A new namespace has no permissions, even for you. Grant them with <code>dwell user set-permissions</code>.
+          Only you get permissions in the new namespace. With single sign-on, they depend on your groups instead.
         </Notice>
       )}
     </ActionDialog>

@@ -19,7 +19,8 @@ use crate::time::format_time_ms;
 pub enum NamespaceCommand {
     /// Create a namespace and wait until it is ready
     ///
-    /// Succeeds if the namespace already exists with the same replica count and zones.
+    /// You get all permissions in a new namespace. Succeeds if the namespace already exists with the same replica count
+    /// and zones.
     Create {
         /// Namespace name (1 to 63 letters, digits, hyphens, underscores or dots)
         name: String,

@@ -62,6 +62,10 @@ pub struct CreateNamespace {
     /// exists, it must have the same `origin`.
     #[prost(fixed64, tag = "6")]
     pub origin: u64,
+    /// The user who gets all permissions in the new namespace. Ignored if the namespace already exists, or if this is
+    /// not a local user.
+    #[prost(string, tag = "7")]
+    pub creator: String,
 }
 
 /// A command that updates the given settings of a namespace. It does not move replicas; see [`PlaceNamespace`].

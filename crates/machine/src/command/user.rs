@@ -86,6 +86,12 @@ pub struct Permission {
 }
 
 impl Permission {
+    /// Returns the permission that allows every operation on every resource. `read` includes `view` and `browse`.
+    pub fn all() -> Permission {
+        let [configure, write, read, recall] = [".*"; 4].map(str::to_owned);
+        Permission { configure, write, read, recall, ..Permission::default() }
+    }
+
     /// Returns whether all patterns are empty, so that nothing is allowed.
     pub fn is_empty(&self) -> bool {
         self.is_read_only() && self.view.is_empty() && self.browse.is_empty()

@@ -130,6 +130,19 @@ impl Users {
         Ok(())
     }
 
+    /// Grants the user `name` all permissions in a new namespace. Returns false if there is no such local user. The
+    /// permissions of an external user come only from its identity provider.
+    pub fn permit_creator(&mut self, store: &mut impl Store, name: &str, namespace: &str) -> Result<bool, Refusal> {
+        let Some(mut user) = self.0.get(name).filter(|user| user.external.is_none()).cloned() else {
+            return Ok(false);
+        };
+
+        self.permit(&mut user, namespace.to_owned(), Some(Permission::all()))?;
+        store.put_record(Table::Users, user.name.as_bytes(), &user);
+        self.0.insert(user.name.clone(), user);
+        Ok(true)
+    }
+
     /// Revokes all permissions on deleted namespaces, as identified by `is_deleted`. Returns whether any user was
     /// modified.
     pub fn revoke_permissions(&mut self, store: &mut impl Store, is_deleted: impl Fn(&str) -> bool) -> bool {

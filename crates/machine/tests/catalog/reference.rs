@@ -86,7 +86,7 @@ impl Reference {
     }
 
     fn create(&mut self, now_ms: u64, create: CreateNamespace) -> Result<Reply, Refusal> {
-        let CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes, origin } = create;
+        let CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes, origin, .. } = create;
         check(replicas)?;
         if self.deleting.contains_key(&name) {
             return Err(Refusal::NamespaceDeleting { namespace: name });

@@ -22,6 +22,7 @@ fn log() -> Vec<(u64, Vec<Command>)> {
             quotas: QUOTAS,
             bootstrap_nodes,
             origin: 0,
+            creator: String::new(),
         })
     };
     let permit = |namespace: &str, when: PutUserWhen| {

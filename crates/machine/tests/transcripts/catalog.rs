@@ -28,6 +28,7 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
                     .map(|node_id| BootstrapNode { node_id, ..BootstrapNode::default() })
                     .collect(),
                 origin: 0,
+                creator: String::new(),
             })
         }
         "update-namespace" => Command::UpdateNamespace(UpdateNamespace {

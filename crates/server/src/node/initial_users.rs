@@ -14,8 +14,6 @@ use crate::node::error::ServerError;
 
 /// The delay before a failed proposal is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// The permission pattern that matches every name.
-const ALL: &str = ".*";
 
 /// The users that a node creates, unless they exist, when it first becomes the leader.
 pub struct InitialUsers {
@@ -46,13 +44,7 @@ impl InitialUsers {
             when: PutUserWhen::First.into(),
             password_hash: Some(password_hash),
             administrator: Some(true),
-            permission: Some(Permission {
-                configure: ALL.into(),
-                write: ALL.into(),
-                read: ALL.into(),
-                recall: ALL.into(),
-                ..Default::default()
-            }),
+            permission: Some(Permission::all()),
             // Allow only password login, so that a token or certificate with the same name does not grant administrator
             // access.
             auth_methods: Some(AuthMethods { password: true, ..AuthMethods::default() }),

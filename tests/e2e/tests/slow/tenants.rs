@@ -82,6 +82,10 @@ async fn metric_sum(cluster: &TestCluster, series: &str) -> f64 {
 async fn a_permission_is_scoped_to_its_namespace_and_deleted_with_it() {
     let (cluster, admin, _secret) = with_users().await;
     admin.create_namespace(SHOP, NamespaceSettings::default()).await.unwrap();
+    admin.with_namespace(SHOP).declare_queue("own", QueueSettings::default()).await.unwrap();
+
+    // Administrators have only the permissions that they were granted.
+    admin.with_namespace(SHOP).set_permission("admin", Permission::default()).await.unwrap();
     let denied = admin.with_namespace(SHOP).declare_queue(QUEUE, QueueSettings::default()).await.unwrap_err();
     assert!(matches!(denied, Error::PermissionDenied(_)), "{denied}");
     assert!(denied.to_string().ends_with("to configure `orders` in namespace `shop`"), "{denied}");

@@ -1,5 +1,5 @@
 //! Handlers that create, update and delete namespaces, and assign their replicas to nodes. The handlers only change the
-//! namespace catalog. Each node then starts or stops its replicas to match the catalog.
+//! namespace catalog and the permissions. Each node then starts or stops its replicas to match the catalog.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
 
     #[cold]
     pub fn create(&mut self, command: CreateNamespace) -> Result<Reply, Refusal> {
-        let CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes, origin } = command;
+        let CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes, origin, creator } = command;
         check_name(&name)?;
         check_replicas(replicas)?;
         check_zones(&zones)?;
@@ -62,6 +62,12 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
         if self.catalog.namespaces().len() + self.catalog.deleting().len() >= NAMESPACES_MAX {
             return Err(Refusal::TooManyNamespaces { limit: NAMESPACES_MAX });
         }
+
+        // This is the last step that can refuse the command, because it also changes the state.
+        if self.users.permit_creator(self.store, &creator, &name)? {
+            self.effects.push(Effect::UsersChanged);
+        }
+
         let record = NamespaceRecord {
             name,
             group_id: self.catalog.next_group(self.store),

@@ -13,7 +13,7 @@ use dwell_proto::{DEFAULT_NAMESPACE, v1};
 use tokio::time::Instant;
 
 use crate::auth::Requirement;
-use crate::broker::context::CallContext;
+use crate::broker::context::{CallContext, user_of};
 use crate::broker::convert::signed;
 use crate::broker::error::{NamespaceError, RequestError};
 use crate::broker::executor::Executor;
@@ -59,10 +59,12 @@ impl NamespacesHandler {
     #[tracing::instrument(skip_all)]
     pub async fn create_namespace(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::CreateNamespaceRequest,
     ) -> Result<v1::CreateNamespaceResponse, RequestError> {
-        let command = validate::create_namespace(request)?;
+        let mut command = validate::create_namespace(request)?;
+        command.creator = user_of(&call.principal).to_owned();
+
         self.deleter.finish(&command.name).await?;
         self.create(command).await
     }

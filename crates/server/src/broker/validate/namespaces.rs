@@ -40,7 +40,15 @@ pub fn create_namespace(request: v1::CreateNamespaceRequest) -> Checked<CreateNa
     zones.dedup();
     let v1::Quotas { queues, messages, bytes, connections } = quotas.unwrap_or_default();
     let quotas = Quotas { queues, messages, bytes, connections };
-    Ok(CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes: Vec::new(), origin: 0 })
+    Ok(CreateNamespace {
+        name,
+        replicas,
+        zones,
+        quotas,
+        bootstrap_nodes: Vec::new(),
+        origin: 0,
+        creator: String::new(),
+    })
 }
 
 /// Validates a request to update a namespace.
