@@ -46,9 +46,7 @@ REMAINING = test(slow::) | package(=dwell-cli) | not ($(DEFAULT_MEMBERS) | packa
 SELECTED = ($(REMAINING)) - test(::deep::)
 UNAVAILABLE = $(if $(shell [ -w /dev/loop-control ] && echo yes),none(),test(slow::disks::) | test(harness::disk::tests::))
 
-# tools/setup installs Node.js if the system's is too old, so its copy takes precedence.
-test-cluster: export PATH := $(TOOLS_DIR)/node/bin:$(PATH)
-test-cluster: setup setup-bullmq setup-faults setup-nextest setup-orms setup-postgres setup-proxy setup-s3 setup-stores ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
+test-cluster: setup setup-bullmq setup-deployment setup-faults setup-nextest setup-orms setup-postgres setup-proxy setup-s3 setup-stores ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
 	$(CARGO) nextest run $(EVERYTHING) --run-ignored all --filterset '($(SELECTED)) - ($(UNAVAILABLE))' $(ARGS)
 
 CLIENT_TOOLS = sdks sdk-go sdk-typescript console chromium http-test java chart alerts

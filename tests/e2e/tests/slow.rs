@@ -9,6 +9,7 @@ mod clocks;
 mod consumer_killed;
 mod corrupt_files;
 mod deleted_backlog;
+mod deployment_page;
 mod disks;
 mod divergence;
 mod erasure;
