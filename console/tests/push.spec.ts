@@ -37,3 +37,32 @@ test("a push queue shows its destination and errors, and survives an edit", asyn
     settings: { concurrency_max: 3, push: { url: failingUrl } },
   });
 });
+
+test("push is enabled, changed and removed in the form", async ({ page, broker, ui, failingUrl }) => {
+  const queue = () => broker.call<Queue>("GET", "/queues/hooks");
+  async function edit(fields: Record<string, string>) {
+    await page.goto("/queues/hooks");
+    await ui.button("Edit").click();
+    await ui.expand();
+    await ui.fill(fields);
+    await ui.submit();
+    await ui.expectText("The settings were saved");
+  }
+
+  await broker.createQueue("hooks");
+  await edit({ "Push URL": failingUrl, "Concurrent requests": "2" });
+  await ui.expectText("whsec_");
+  expect(await queue()).toMatchObject({ push_signed: true, settings: { push: { url: failingUrl, concurrency: 2 } } });
+
+  const push = { url: failingUrl, headers: { "x-token": "private" }, message_headers: ["x-tenant"] };
+  await broker.call("PATCH", "/queues/hooks", { push });
+  await edit({ "Request timeout": "5s" });
+  await expect(page.locator("body")).not.toContainText("whsec_");
+  expect(await queue()).toMatchObject({
+    push_signed: true,
+    settings: { push: { ...push, headers: { "x-token": "" }, timeout: "5s" } },
+  });
+
+  await edit({ "Push URL": "" });
+  expect((await queue()).settings.push).toBeFalsy();
+});

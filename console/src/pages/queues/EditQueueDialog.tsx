@@ -3,16 +3,16 @@ import type { Queue } from "../../api/schema";
 import type { FormValues } from "../../lib/forms";
 import { ActionDialog } from "../../ui/dialog";
 import { Notice } from "../../ui/feedback";
-import { showToast } from "../../ui/toast";
 import { changedSettings } from "./form";
 import { SettingsFields } from "./SettingsFields";
+import { showSaved } from "./saved";
 
 export function EditQueueDialog({ queue: { name, settings, policy, operator_policy } }: { queue: Queue }) {
   async function save(values: FormValues) {
     const body = changedSettings(values, settings);
     if (Object.keys(body).length === 0) return;
-    await write(api.PATCH("/api/v1/queues/{queue}", { params: { path: { queue: name } }, body }));
-    showToast("success", "The settings were saved.");
+    const updated = await write(api.PATCH("/api/v1/queues/{queue}", { params: { path: { queue: name } }, body }));
+    showSaved("The settings were saved.", updated);
   }
 
   return (

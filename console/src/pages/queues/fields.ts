@@ -1,6 +1,6 @@
 // The form field for each queue setting. A setting or enum value that the API gains is a type error until it is here.
 
-import type { QueueSettings } from "../../api/schema";
+import type { PushSettings, QueueSettings } from "../../api/schema";
 
 /** Pairs the dotted path of each scalar in `T` with its type. */
 type Leaves<T, Prefix extends string = ""> = {
@@ -9,8 +9,10 @@ type Leaves<T, Prefix extends string = ""> = {
     : { path: `${Prefix}${Name}`; value: NonNullable<T[Name]> };
 }[keyof T & string];
 
-/** The form never sends `push`, so that an edit keeps the destination and its write-only secrets. */
-type Editable = Omit<QueueSettings, "push">;
+/** The push settings that manage credentials and headers. The form has no fields for them, and an edit keeps them. */
+type Kept = "secret" | "keep_previous_secret" | "take_ownership" | "headers" | "message_headers";
+
+type Editable = Omit<QueueSettings, "push"> & { push: Omit<PushSettings, Kept> };
 
 export type Path = Leaves<Editable>["path"];
 
@@ -88,6 +90,17 @@ const DELIVERY = {
   paused: flag("Pause deliveries"),
 };
 
+const PUSH_FORMATS = { envelope: "JSON envelope", raw: "Raw body" };
+
+const PUSH = {
+  "push.url": field("Push URL", "text", "None", { hint: "Clearing it deletes the signing secret and the headers." }),
+  "push.format": field("Push format", PUSH_FORMATS, "Default", { needs: "push.url" }),
+  "push.concurrency": field("Concurrent requests", "number", "16", { needs: "push.url" }),
+  "push.timeout": field("Request timeout", "text", "30s", { needs: "push.url" }),
+  "push.retry_after_max": field("Maximum Retry-After", "text", "1h", { needs: "push.url" }),
+  "push.unsigned": flag("Send requests without a signature", { hint: "Deletes the secret.", needs: "push.url" }),
+};
+
 const SIZE = {
   messages_max: limit("Maximum messages"),
   bytes_max: limit("Maximum size (bytes)"),
@@ -124,6 +137,7 @@ export const SECTIONS: Record<string, Record<string, SettingField>> = {
   Retries: RETRIES,
   "Dead letters and failed jobs": FAILURES,
   Delivery: DELIVERY,
+  "HTTP push": PUSH,
   "Size limits": SIZE,
   "Groups and priorities": ORDER,
   Expiry: EXPIRY,
@@ -136,6 +150,7 @@ export const FIELDS: Record<string, SettingField> = {
   ...RETRIES,
   ...FAILURES,
   ...DELIVERY,
+  ...PUSH,
   ...SIZE,
   ...ORDER,
   ...EXPIRY,

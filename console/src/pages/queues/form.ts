@@ -1,6 +1,6 @@
 // Converts between a queue's settings and the fields of its form.
 
-import type { QueueSettings } from "../../api/schema";
+import type { PushSettings, QueueSettings } from "../../api/schema";
 import type { FormValues } from "../../lib/forms";
 import { FIELDS } from "./fields";
 
@@ -29,9 +29,23 @@ function fromForm(values: FormValues, isNew: boolean): Record<string, unknown> {
   return settings;
 }
 
+/** Adds the settings that have no field, because the server replaces `push` as a whole. */
+function completePush(edited: PushSettings, current: PushSettings): PushSettings {
+  return {
+    ...edited,
+    headers: current.headers,
+    message_headers: current.message_headers,
+    keep_previous_secret: current.keep_previous_secret && !edited.unsigned,
+  };
+}
+
 /** Returns only what the user changed. Sending more would undo concurrent updates, and copy a policy's values. */
 export function changedSettings(values: FormValues, current?: QueueSettings): QueueSettings {
   const before = fromForm(toForm(current ?? {}), !current);
   const after = Object.entries(fromForm(values, !current));
-  return Object.fromEntries(after.filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(before[name])));
+  const differing = after.filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(before[name]));
+
+  const changed: QueueSettings = Object.fromEntries(differing);
+  if (changed.push && current?.push) changed.push = completePush(changed.push, current.push);
+  return changed;
 }
