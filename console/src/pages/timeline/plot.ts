@@ -1,4 +1,4 @@
-// Draws the histogram. Messages rise above the baseline, and firings hang below it on a scale of their own.
+// Draws the histogram. Firings are stacked on messages, on the same scale.
 // The x-axis counts bars, so that days and months of different lengths are equally wide.
 
 import uPlot from "uplot";
@@ -6,13 +6,12 @@ import type { Timeline } from "../../api/schema";
 import { formatCompact } from "../../lib/format";
 import { axisLabels } from "./labels";
 import { barRange, type Range } from "./range";
+import { stack } from "./stack";
 
 /** The space around the bars, in pixels. */
-export const INSET = { top: 12, right: 56, bottom: 48, left: 56 };
+export const INSET = { top: 12, right: 32, bottom: 48, left: 56 };
 /** The distance in pixels that distinguishes a drag from a click. */
 export const DRAG_MIN = 6;
-/** The height of the firings relative to that of the messages. */
-const FIRINGS_HEIGHT = 0.16;
 /** The width in pixels that a label on the x-axis needs. */
 const LABEL_WIDTH = 60;
 
@@ -40,7 +39,7 @@ export function createPlot(element: HTMLElement, latest: () => PlotInput): uPlot
   const options: uPlot.Options = {
     width: element.clientWidth,
     height: element.clientHeight,
-    padding: [INSET.top, 0, 0, 0],
+    padding: [INSET.top, INSET.right, 0, 0],
     legend: { show: false },
     cursor: {
       x: false,
@@ -51,14 +50,10 @@ export function createPlot(element: HTMLElement, latest: () => PlotInput): uPlot
     },
     scales: {
       x: { time: false, range: () => [0, latest().timeline.buckets.length] },
-      messages: { auto: false },
-      firings: { auto: false },
+      y: { auto: false },
     },
-    series: [
-      {},
-      { ...bars, scale: "messages", fill: color("--messages") },
-      { ...bars, scale: "firings", fill: color("--firings") },
-    ],
+    // Both series start at the baseline, so the messages cover the lower part of the firings.
+    series: [{}, { ...bars, fill: color("--firings") }, { ...bars, fill: color("--messages") }],
     axes: [
       {
         ...axis,
@@ -68,23 +63,10 @@ export function createPlot(element: HTMLElement, latest: () => PlotInput): uPlot
       },
       {
         ...axis,
-        scale: "messages",
         size: INSET.left,
         space: 40,
         grid: { stroke: color("--border"), width: 1, filter: (_, ticks) => ticks.map(countOrNull) },
-        values: (_, ticks) => ticks.map((tick) => (countOrNull(tick) === null ? "" : formatCompact(Math.abs(tick)))),
-      },
-      {
-        ...axis,
-        scale: "firings",
-        side: 1,
-        size: INSET.right,
-        stroke: color("--warning"),
-        splits: (_, __, min) => [min],
-        values: (plot, ticks) =>
-          ticks.map((tick) =>
-            plot.data[2]?.some(Boolean) ? `${formatCompact(-tick)}\n${tick === -1 ? "firing" : "firings"}` : "",
-          ),
+        values: (_, ticks) => ticks.map((tick) => (countOrNull(tick) === null ? "" : formatCompact(tick))),
       },
     ],
     hooks: { setSelect: [(plot) => finishDrag(plot, latest())] },
@@ -92,7 +74,7 @@ export function createPlot(element: HTMLElement, latest: () => PlotInput): uPlot
   return new uPlot(options, [[], [], []], element);
 }
 
-const countOrNull = (tick: number) => (tick >= 0 && Number.isInteger(tick) ? tick : null);
+const countOrNull = (tick: number) => (Number.isInteger(tick) ? tick : null);
 
 function finishDrag(plot: uPlot, { timeline, onDrag }: PlotInput) {
   const { left, width } = plot.select;
@@ -103,20 +85,11 @@ function finishDrag(plot: uPlot, { timeline, onDrag }: PlotInput) {
 }
 
 export function drawTimeline(plot: uPlot, { buckets }: Timeline) {
-  const messages = buckets.map((bucket) => bucket.messages);
-  const firings = buckets.map((bucket) => bucket.firings);
-  const messagesMax = 1.05 * Math.max(...messages, 4);
-  const firingsMax = Math.max(...firings, 1);
-  // Bars have a minimum height, so that a single message remains visible next to a million.
-  const data: uPlot.AlignedData = [
-    messages.map((_, index) => index + 0.5),
-    messages.map((count) => count && Math.max(count, messagesMax / 100)),
-    firings.map((count) => count && -Math.max(count, firingsMax / 100 / FIRINGS_HEIGHT)),
-  ];
+  const { max, messages, firings } = stack(buckets);
+  const centers = buckets.map((_, index) => index + 0.5);
   plot.batch(() => {
-    plot.setData(data);
+    plot.setData([centers, firings, messages]);
     plot.setScale("x", { min: 0, max: buckets.length });
-    plot.setScale("messages", { min: -messagesMax * FIRINGS_HEIGHT, max: messagesMax });
-    plot.setScale("firings", { min: -firingsMax, max: firingsMax / FIRINGS_HEIGHT });
+    plot.setScale("y", { min: 0, max });
   });
 }
