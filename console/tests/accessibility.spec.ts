@@ -56,3 +56,12 @@ test("on a phone, the menu leads to a message whose body can be copied", async (
   await ui.expectText("The body was copied");
   expect(await page.evaluate(() => navigator.clipboard.readText())).toBe("hello");
 });
+
+test("on a phone, the queues to browse fit without scrolling", async ({ page, broker, ui }) => {
+  await broker.createQueue("subscription-renewals", [{ delay: "1h" }]);
+  await page.setViewportSize({ width: 390, height: 720 });
+  await page.goto("/messages");
+  const card = ui.card("Choose what to browse");
+  await expect(card.getByRole("columnheader")).toHaveText(["Queue", "Scheduled", "Ready", "Failed"]);
+  expect(await card.locator(".scrollable").evaluate((element) => element.scrollWidth - element.clientWidth)).toBe(0);
+});

@@ -1,6 +1,6 @@
 import { useResource } from "../../api/queries";
 import { listQueues, PAGE_SIZE } from "../../api/resources";
-import type { Queue } from "../../api/schema";
+import type { MessageState, Queue } from "../../api/schema";
 import { humanize } from "../../lib/format";
 import { href, useParams } from "../../lib/navigation";
 import { Empty, Loaded } from "../../ui/feedback";
@@ -12,12 +12,14 @@ function browseLink({ name }: Queue) {
   return <a href={href("/messages", { queue: name })}>{name}</a>;
 }
 
-const COLUMNS: Column<Queue>[] = [
-  { title: "Queue", layout: "text", cell: browseLink },
-  ...STATES.map(
-    (state): Column<Queue> => ({ title: humanize(state), layout: "end", cell: ({ counts }) => counts[state] }),
-  ),
-];
+/** Creates the column for a state. A phone has room for only three of them. */
+function countColumn(state: MessageState): Column<Queue> {
+  // The attribute must be absent from the other columns, and `false` would render it.
+  const secondary = state === "leased" || state === "retained" ? true : undefined;
+  return { title: humanize(state), layout: "end", secondary, cell: ({ counts }) => counts[state] };
+}
+
+const COLUMNS: Column<Queue>[] = [{ title: "Queue", layout: "text", cell: browseLink }, ...STATES.map(countColumn)];
 
 export function QueueChooser() {
   const query = { page_size: PAGE_SIZE, page_token: useParams().params.page };
