@@ -15,6 +15,7 @@ test("connections are listed across nodes and pages, and a missing node is named
   cluster.startStuckWorker("emails");
   await page.goto("/connections?search=default");
   await expect(ui.row("gRPC").first()).toContainText(/127\.0\.0\.1:\d+.*default.*Node \d/);
+  await expect(ui.row("tonic/").first()).toContainText("gRPC");
 
   // A node closes a silent connection after a while, so each attempt opens its own.
   await expect(async () => {

@@ -101,6 +101,7 @@ pub enum Event {
 pub struct Connection {
     stage: Stage,
     terms: Negotiated,
+    client_name: String,
     channels: HashMap<u16, Channel>,
     /// The channels that the client has closed, but that have not stopped yet. Their frames are discarded.
     stopping_channels: HashSet<u16>,
@@ -158,14 +159,26 @@ impl Connection {
             supports_blocked: false,
         };
         let (channels, stopping_channels) = (HashMap::new(), HashSet::new());
-        let connection =
-            Connection { stage: Stage::Starting, terms, channels, stopping_channels, body_bytes_max, partial_bytes: 0 };
+        let connection = Connection {
+            stage: Stage::Starting,
+            terms,
+            client_name: String::new(),
+            channels,
+            stopping_channels,
+            body_bytes_max,
+            partial_bytes: 0,
+        };
         (connection, Event::Send(0, Reply::Start { server, mechanisms }))
     }
 
     /// Returns the negotiated limits and client capabilities.
     pub fn terms(&self) -> &Negotiated {
         &self.terms
+    }
+
+    /// Returns the name that the client gave the connection, or else that of its library. It may be empty.
+    pub fn client_name(&self) -> &str {
+        &self.client_name
     }
 
     /// Returns the size limit for the next frame from the client.
@@ -314,6 +327,7 @@ impl Connection {
                     return Err(Failure::new(Code::FrameError, reason).caused_by(id));
                 }
                 self.read_capabilities(&client);
+                self.read_client_name(&client);
                 let credentials = sasl::parse(&mechanism, response).map_err(|failure| failure.caused_by(id))?;
                 self.stage = Stage::LoggingIn;
                 events.push(Event::LogIn(credentials));
@@ -345,6 +359,12 @@ impl Connection {
         self.terms.supports_cancel_notify = has("consumer_cancel_notify");
         self.terms.supports_auth_failure_close = has("authentication_failure_close");
         self.terms.supports_blocked = has("connection.blocked");
+    }
+
+    /// Reads the client's name from the client properties.
+    fn read_client_name(&mut self, client: &Table) {
+        let text = |property: &str| client.get(property)?.as_text().filter(|name| !name.is_empty());
+        self.client_name = text("connection_name").or_else(|| text("product")).unwrap_or_default();
     }
 
     /// Applies the client's limits from `connection.tune-ok`. They must not exceed the limits that the server proposed.

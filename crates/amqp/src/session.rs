@@ -491,6 +491,7 @@ impl Session {
         let answer = match account {
             Ok(account) => {
                 let exclusive = ExclusiveQueues::new(account.client_for(self.from));
+                self.labels.set_client_name(self.connection.client_name());
                 self.labels.set_user(&account.user);
                 // Only other virtual hosts are opened through `enter`.
                 self.labels.set_namespace(DEFAULT_NAMESPACE);

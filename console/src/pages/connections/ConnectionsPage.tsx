@@ -13,7 +13,8 @@ import { RelativeTime } from "../../ui/time";
 const PROTOCOLS: Record<ClientProtocol, string> = { grpc: "gRPC", amqp: "AMQP" };
 
 const COLUMNS: Column<ClientConnection>[] = [
-  { title: "Address", cell: ({ address }) => <code>{address}</code> },
+  { title: "Client", layout: "text", cell: ({ client_name }) => client_name },
+  { title: "Address", secondary: true, cell: ({ address }) => <code>{address}</code> },
   { title: "Protocol", cell: ({ protocol }) => protocol && <Badge>{PROTOCOLS[protocol]}</Badge> },
   { title: "User", layout: "text", cell: ({ user }) => user },
   { title: "Namespace", secondary: true, layout: "text", cell: ({ namespace }) => namespace },

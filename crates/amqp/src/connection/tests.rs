@@ -85,6 +85,21 @@ impl Client {
 }
 
 #[test]
+fn a_client_is_named_after_its_connection_or_else_its_product() {
+    let property = |name: &str, value: &str| [short(name), b"S".to_vec(), long(value.as_bytes())].concat();
+    for (properties, expected) in [
+        (Vec::new(), ""),
+        (property("product", "Pika"), "Pika"),
+        ([property("product", "Pika"), property("connection_name", "mailer")].concat(), "mailer"),
+    ] {
+        let fields = [long(&properties), short("PLAIN"), long(b"\0ada\0secret"), short("en_US")].concat();
+        let mut client = Client::greeted();
+        client.send([method(0, 10, 11, &fields)]);
+        assert_eq!(client.0.client_name(), expected);
+    }
+}
+
+#[test]
 fn client_logs_in_negotiates_limits_and_opens_a_channel() {
     let mut client = Client::greeted();
     let credentials = Credentials::Password { user: "ada".into(), password: "secret".into() };

@@ -38,6 +38,8 @@ pub struct ClientConnection {
     protocol: Option<ClientProtocol>,
     /// The IP address and port of the client, or of its proxy.
     address: String,
+    /// The name that the client gave itself: its AMQP connection name or product, or its gRPC user agent.
+    client_name: Option<String>,
     /// The user who last authenticated on the connection.
     user: Option<String>,
     /// The namespace that the connection last used.
@@ -52,6 +54,7 @@ impl From<v1::ClientConnection> for ClientConnection {
             id: connection.id,
             protocol: ClientProtocol::from_proto(connection.protocol),
             address: connection.address,
+            client_name: present(connection.client_name),
             user: present(connection.user),
             namespace: present(connection.namespace),
             connected_at: Timestamp(connection.connected_at_ms),
@@ -71,7 +74,7 @@ struct ConnectionPage {
 #[serde(default)]
 #[into_params(parameter_in = Query)]
 struct ConnectionFilter {
-    /// Text that the address, user or namespace must contain.
+    /// Text that the address, client name, user or namespace must contain.
     contains: String,
 }
 

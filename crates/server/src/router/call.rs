@@ -58,9 +58,12 @@ impl Call {
         Principal::of(&self.head)
     }
 
-    /// Records the call's user and namespace on its connection. Both must have been verified.
+    /// Records the call's user agent, user and namespace on its connection. The last two must have been verified.
     pub(super) fn label_connection(&self) {
         let Some(Remote { labels, .. }) = self.head.extensions().get::<Remote>() else { return };
+        if let Some(agent) = self.metadata().get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()) {
+            labels.set_client_name(agent);
+        }
         if let Some(user) = self.metadata().get(metadata::CALLER).and_then(|user| user.to_str().ok()) {
             labels.set_user(user);
         }

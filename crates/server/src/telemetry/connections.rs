@@ -32,7 +32,8 @@ pub struct OpenConnection {
 
 impl OpenConnection {
     fn contains(&self, text: &str) -> bool {
-        self.address.contains(text) || self.labels.user().contains(text) || self.labels.namespace().contains(text)
+        let labels = [self.labels.client_name(), self.labels.user(), self.labels.namespace()];
+        self.address.contains(text) || labels.iter().any(|label| label.contains(text))
     }
 }
 
@@ -53,7 +54,7 @@ impl OpenConnections {
         connection.holding(Registration { connections: self.clone(), id })
     }
 
-    /// Returns up to `limit` connections after `after_id` whose address, user or namespace contains `text`.
+    /// Returns up to `limit` connections after `after_id` whose address or one of whose labels contains `text`.
     pub fn list(&self, text: &str, after_id: u64, limit: usize) -> Vec<OpenConnection> {
         let state = self.0.lock();
         let later = state.open.range((Bound::Excluded(after_id), Bound::Unbounded)).map(|(_, open)| open);
@@ -88,6 +89,8 @@ mod tests {
         third.remote().labels.set_user("billing");
         assert_eq!(ids("", 1, 1), [2]);
         assert_eq!(ids("bill", 0, 1), [3]);
+        first.remote().labels.set_client_name("mailer");
+        assert_eq!(ids("mail", 0, 10), [1]);
         drop(first);
         assert_eq!(ids("", 0, 10), [2, 3]);
     }

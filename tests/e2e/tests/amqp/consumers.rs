@@ -224,4 +224,5 @@ async fn consumers_that_share_a_stream_are_listed_with_their_own_tags_and_addres
     }
     let connection = connections.iter().find(|connection| connection.address == listed[0].address).unwrap();
     assert_eq!(connection.namespace, "default");
+    assert_eq!(connection.client_name, "lapin");
 }

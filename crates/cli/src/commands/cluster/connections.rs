@@ -31,11 +31,11 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     Err(anyhow::Error::new(error).context(format!("cannot list the connections of {}", failed.join(", "))))
 }
 
-impl Listed<6> for ClientConnection {
-    const COLUMNS: [&str; 6] = ["node", "address", "protocol", "user", "namespace", "connected"];
+impl Listed<7> for ClientConnection {
+    const COLUMNS: [&str; 7] = ["node", "address", "protocol", "user", "namespace", "connected", "client"];
     const EMPTY: &str = "no connections";
 
-    fn row(&self) -> [String; 6] {
+    fn row(&self) -> [String; 7] {
         [
             self.node_id.to_string(),
             self.address.clone(),
@@ -43,6 +43,7 @@ impl Listed<6> for ClientConnection {
             self.user.clone(),
             self.namespace.clone(),
             format_time_ms(self.connected_at_ms),
+            self.client_name.clone(),
         ]
     }
 

@@ -204,6 +204,7 @@ impl ClusterHandler {
             id: open.id,
             protocol: open.protocol.into(),
             address: open.address,
+            client_name: open.labels.client_name(),
             user: open.labels.user(),
             namespace: open.labels.namespace(),
             connected_at_ms: now_ms.saturating_sub(open.accepted_at.elapsed().as_millis() as u64) as i64,
