@@ -1,6 +1,6 @@
 //! The demo's messages and their destinations.
 
-use dwell_client::PublishMessage;
+use dwell_client::{FailureReport, PublishMessage};
 use serde_json::{Value, json};
 
 pub(super) const EVENTS_EXCHANGE: &str = "shop.events";
@@ -14,6 +14,18 @@ pub(super) const WEBHOOKS: &str = "webhooks";
 pub(super) const DEAD_WEBHOOKS: &str = "webhooks.dead";
 pub(super) const INVOICES: &str = "invoice-exports";
 pub(super) const JOBS: &str = "maintenance-jobs";
+
+/// The number of attempts after which a webhook becomes a dead letter.
+pub(super) const WEBHOOK_ATTEMPTS_MAX: u32 = 3;
+
+/// The stack trace of a failed webhook call, without its last line.
+const WEBHOOK_FRAMES: &str = r#"Traceback (most recent call last):
+  File "/app/shop/workers.py", line 48, in send_webhook
+    partner.notify(event["url"], event)
+  File "/app/shop/partners.py", line 112, in notify
+    return self.session.post(url, json=event, headers=self.sign(event))
+  File "/app/shop/http.py", line 73, in post
+    raise translate(outcome)"#;
 
 /// A function that creates a message from the number in its ID.
 pub(super) type Template = fn(u64) -> PublishMessage;
@@ -62,15 +74,19 @@ pub(super) fn job(name: &str) -> PublishMessage {
     json_message(JOBS, &json!({ "job": name }))
 }
 
-/// Returns a random reason for a failed webhook call.
-pub(super) fn webhook_error() -> &'static str {
-    match rand::random_range(0..100) {
-        0..45 => "HTTP 503 Service Unavailable",
-        45..70 => "request timed out after 10s",
-        70..85 => "HTTP 401 Unauthorized: invalid signature",
-        85..95 => "TLS handshake failed: certificate has expired",
-        _ => "HTTP 410 Gone",
-    }
+/// Returns the report of a webhook call that failed for a random reason.
+pub(super) fn webhook_failure() -> FailureReport {
+    let (exception, error) = match rand::random_range(0..100) {
+        0..45 => ("StatusError", "HTTP 503 Service Unavailable"),
+        45..70 => ("TimeoutError", "request timed out after 10s"),
+        70..85 => ("StatusError", "HTTP 401 Unauthorized: invalid signature"),
+        85..95 => ("TlsError", "TLS handshake failed: certificate has expired"),
+        _ => ("StatusError", "HTTP 410 Gone"),
+    };
+
+    let stack_trace = format!("{WEBHOOK_FRAMES}\nshop.http.{exception}: {error}");
+    let worker = pick(&["webhooks-1:4127", "webhooks-2:3981"]);
+    FailureReport::from(error).stack_trace(stack_trace).worker(worker)
 }
 
 fn customer_message(routing_key: &str, id: String, body: &Value) -> PublishMessage {

@@ -7,7 +7,7 @@ use dwell_client::{Client, ConflictAction, Error, PublishMessage};
 use futures::future::try_join_all;
 
 use super::due_times::{self, DAY, HOUR, MINUTE};
-use super::messages::{self, Template, WEBHOOKS};
+use super::messages::{self, Template, WEBHOOK_ATTEMPTS_MAX, WEBHOOKS};
 use super::topology;
 
 const FIRST_NUMBER: u64 = 100_000;
@@ -56,10 +56,17 @@ pub(super) async fn run(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
+/// Publishes webhooks and fails all their attempts, without waiting for the backoff.
 async fn create_dead_letters(client: &Client) -> Result<(), Error> {
     publish(client, (FIRST_NUMBER..).take(DEAD_LETTERS as usize).map(messages::webhook)).await?;
-    let deliveries = client.receive(WEBHOOKS, DEAD_LETTERS, Duration::from_secs(5)).await?;
-    try_join_all(deliveries.iter().map(|delivery| delivery.reject_with_error(messages::webhook_error()))).await?;
+
+    for _ in 0..WEBHOOK_ATTEMPTS_MAX {
+        let deliveries = client.receive(WEBHOOKS, DEAD_LETTERS, Duration::from_secs(5)).await?;
+        let nacks = deliveries
+            .iter()
+            .map(|delivery| delivery.nack_with_error(Some(Duration::ZERO), messages::webhook_failure()));
+        try_join_all(nacks).await?;
+    }
     Ok(())
 }
 

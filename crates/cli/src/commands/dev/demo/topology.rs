@@ -8,7 +8,7 @@ use dwell_client::{
 
 use super::messages::{
     self, CAMPAIGNS, DEAD_WEBHOOKS, EVENTS_EXCHANGE, INVOICES, JOBS, ORDER_TIMEOUTS, REMINDERS, RENEWALS, TRIALS,
-    WEBHOOKS,
+    WEBHOOK_ATTEMPTS_MAX, WEBHOOKS,
 };
 
 /// The name, cron expression and time zone of each schedule.
@@ -53,7 +53,7 @@ fn queues() -> [(&'static str, QueueSettings); 9] {
         (TRIALS, consumed()),
         (RENEWALS, consumed()),
         (DEAD_WEBHOOKS, unconsumed()),
-        (WEBHOOKS, consumed().attempts_max(3).dead_letter_queue(DEAD_WEBHOOKS)),
+        (WEBHOOKS, consumed().attempts_max(WEBHOOK_ATTEMPTS_MAX).dead_letter_queue(DEAD_WEBHOOKS)),
         (INVOICES, unconsumed().paused(true)),
         (JOBS, consumed()),
     ]

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use dwell_client::{Client, ConsumeOptions, Error};
+use dwell_client::{Client, ConsumeOptions, Error, FailureReport};
 use futures::future::{join, join_all};
 use tokio::time::sleep;
 
@@ -64,11 +64,11 @@ async fn process_deliveries(client: &Client, queue: &str) -> Result<(), Error> {
 }
 
 /// Decides at random whether an attempt fails, and returns the error if so.
-fn failure(queue: &str) -> Option<&'static str> {
+fn failure(queue: &str) -> Option<FailureReport> {
     let (percent, error) = match queue {
-        WEBHOOKS => (15, messages::webhook_error()),
-        REMINDERS | CAMPAIGNS => (3, "SMTP 451: temporary failure at mail.example.com"),
-        RENEWALS => (5, "the payment provider is unavailable"),
+        WEBHOOKS => (15, messages::webhook_failure()),
+        REMINDERS | CAMPAIGNS => (3, "SMTP 451: temporary failure at mail.example.com".into()),
+        RENEWALS => (5, "the payment provider is unavailable".into()),
         _ => return None,
     };
     rand::random_ratio(percent, 100).then_some(error)
