@@ -108,7 +108,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Creates the objects. The cluster can still reject some, for example if it has changed since the plan was made.
+    /// Creates the objects. The cluster can still reject some, for example because of a permission or a quota.
     ///
     /// # Errors
     /// Fails only if the error would also affect the remaining objects, for example if the cluster is unavailable.
@@ -116,13 +116,9 @@ impl Plan {
         let client = cluster.with_namespace(namespace);
         for (object, action) in self.steps.iter_mut().filter(|(_, action)| matches!(action, Ok(Action::Create))) {
             match object.create(cluster, &client).await {
-                Err(
-                    error @ (Error::AlreadyExists(_)
-                    | Error::InvalidArgument(_)
-                    | Error::FailedPrecondition(_)
-                    | Error::NotFound(_)
-                    | Error::PermissionDenied(_)),
-                ) if !matches!(object, Object::Namespace(_)) => *action = Err(error.into()),
+                Err(error) if is_rejection(&error) && !matches!(object, Object::Namespace(_)) => {
+                    *action = Err(error.into())
+                }
                 created => created.with_context(|| format!("cannot create {object}"))?,
             }
         }
@@ -149,6 +145,19 @@ impl Plan {
         print_warnings(report, &self.warnings)?;
         print_warnings(report, &self.rejections())
     }
+}
+
+/// Returns whether the cluster refused one object, and may still accept others.
+fn is_rejection(error: &Error) -> bool {
+    let is_refused = matches!(
+        error,
+        Error::AlreadyExists(_)
+            | Error::InvalidArgument(_)
+            | Error::FailedPrecondition(_)
+            | Error::NotFound(_)
+            | Error::PermissionDenied(_)
+    );
+    is_refused || error.reason() == Some(ErrorReason::LimitReached)
 }
 
 pub fn print_warnings(report: &dyn Report, warnings: &[String]) -> anyhow::Result<()> {

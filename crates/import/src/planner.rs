@@ -1,4 +1,6 @@
 //! Decides what an import creates, keeps and rejects, without changing the cluster.
+//!
+//! The importer's permissions and the namespace's quotas are left to the server, which enforces them in a real run.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -13,9 +15,6 @@ use dwell_server::precheck::{self, POLICIES_MAX, USERS_MAX};
 use crate::definitions::{Definitions, ImportedQueue, ImportedUser};
 use crate::plan::{Action, Object, Plan};
 use crate::state::{ClusterState, NamespaceState, grants_anything};
-
-/// The name under which write permission covers all queues.
-const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// Plans the import of virtual hosts. Each planned object is added to the state, so that later decisions account for it.
 #[derive(Default)]
@@ -136,22 +135,6 @@ impl Planner {
         self.cluster.users.get(&self.cluster.importer)?.get(&self.namespace)
     }
 
-    /// Checks that the importer has a permission for `name`.
-    fn require(&self, access: Access, name: &str) -> Result<()> {
-        let Some(permission) = self.importer_permission() else { return Ok(()) };
-        let (verb, pattern) = match access {
-            Access::Configure => ("configure", &permission.configure),
-            Access::Write => ("write to", &permission.write),
-            Access::Read => ("read from", &permission.read),
-        };
-        ensure!(
-            precheck::permits(pattern, name),
-            "user `{}` lacks the permission to {verb} `{name}`; grant it with `dwell user set-permissions`",
-            self.cluster.importer
-        );
-        Ok(())
-    }
-
     fn default_queue_type(&mut self, queue_type: QueueType) -> Action {
         match self.state.policies.default_queue_type() {
             QueueType::Unspecified => return Action::Create,
@@ -194,18 +177,11 @@ impl Planner {
             ensure!(existing.alternate == exchange.alternate, "it already exists with a different alternate exchange");
             return Ok(Action::Keep);
         }
-        // Standard exchanges need no permission.
-        if !name.starts_with("amq.") {
-            self.require(Access::Configure, name)?;
-        }
-        if !exchange.alternate.is_empty() {
-            self.require(Access::Write, &exchange.alternate)?;
-        }
         if exchange.routes_when_due {
             let holding = format!("{name}@delayed");
             match self.state.queues.get(&holding) {
                 Some(queue) => ensure!(queue.is_holding_queue, "the name of its holding queue, {holding}, is in use"),
-                None => self.insert_queue(Queue { name: holding, is_holding_queue: true, ..Queue::default() })?,
+                None => self.insert_queue(Queue { name: holding, is_holding_queue: true, ..Queue::default() }),
             }
         }
         self.state.exchanges.insert(name.to_owned(), exchange);
@@ -219,28 +195,12 @@ impl Planner {
             let Some(field) = precheck::queue_conflict(existing, settings) else { return Ok(Action::Keep) };
             bail!("it already exists with a different `{field}`; update or delete the queue");
         }
-        self.require(Access::Configure, name)?;
-        match settings.dead_letter.as_ref().map(|to| (to.exchange.as_str(), to.routing_key.as_deref())) {
-            None => {}
-            Some(("", key)) => {
-                let target = key.unwrap_or(name);
-                self.require(Access::Write, DEFAULT_EXCHANGE).or_else(|_| self.require(Access::Write, target))?;
-            }
-            Some((exchange, _)) => self.require(Access::Write, exchange)?,
-        }
-        self.insert_queue(Queue { name: name.to_owned(), settings: Some(settings.clone()), ..Queue::default() })?;
+        self.insert_queue(Queue { name: name.to_owned(), settings: Some(settings.clone()), ..Queue::default() });
         Ok(Action::Create)
     }
 
-    fn insert_queue(&mut self, queue: Queue) -> Result<()> {
-        let quota = self.state.queues_max;
-        let has_room = quota == 0 || quota > self.state.queues.len() as u64;
-        ensure!(
-            has_room,
-            "the namespace has reached its queue quota of {quota}; raise it with `dwell namespace update`"
-        );
+    fn insert_queue(&mut self, queue: Queue) {
         self.state.queues.insert(queue.name.clone(), queue);
-        Ok(())
     }
 
     /// Returns an explanation if a binding's source or destination will not exist after the import.
@@ -271,9 +231,6 @@ impl Planner {
             let key = &binding.routing_key;
             ensure!(key.parse::<NonZeroU32>().is_ok(), "its key must be a weight from 1 to {} (got `{key}`)", u32::MAX);
         }
-        let (Destination::Queue(destination) | Destination::ToExchange(destination)) = &binding.destination;
-        self.require(Access::Read, &binding.exchange)?;
-        self.require(Access::Write, destination)?;
         self.state.similar_bindings(binding).push(binding.clone());
         Ok(Action::Create)
     }
@@ -354,12 +311,6 @@ impl Planner {
     }
 }
 
-enum Access {
-    Configure,
-    Write,
-    Read,
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -383,16 +334,5 @@ mod tests {
         let report = report(file, ClusterState::default(), NamespaceState::default());
         assert!(report.contains("queue bad is rejected") && report.contains("queue absent is neither"), "{report}");
         assert_eq!(report.matches("internal").count(), 1, "{report}");
-    }
-
-    #[test]
-    fn permissions_and_quotas_are_predicted() {
-        let permission = Permission { configure: "app-.*".into(), ..Permission::default() };
-        let mut cluster = ClusterState { importer: "ada".into(), ..ClusterState::default() };
-        cluster.users.entry("ada".into()).or_default().insert("shop".into(), permission);
-        let file = json!({ "queues": [{ "name": "other" }, { "name": "app-1" }, { "name": "app-2" }] });
-        let report = report(file, cluster, NamespaceState { exists: true, queues_max: 1, ..NamespaceState::default() });
-        assert!(report.contains("to configure `other`") && report.contains("app-2 rejected"), "{report}");
-        assert!(!report.contains("app-1"), "{report}");
     }
 }

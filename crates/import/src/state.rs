@@ -38,8 +38,6 @@ pub fn grants_anything(Permission { configure, write, read, recall, view, browse
 #[derive(Debug, Default)]
 pub struct NamespaceState {
     pub exists: bool,
-    /// The queue quota, or 0 if there is none.
-    pub queues_max: u64,
     pub policies: PolicyList,
     pub exchanges: BTreeMap<String, Exchange>,
     pub queues: BTreeMap<String, Queue>,
@@ -49,13 +47,15 @@ pub struct NamespaceState {
 
 impl NamespaceState {
     pub async fn read(cluster: &Client, namespace: &str) -> anyhow::Result<NamespaceState> {
-        let mut state = NamespaceState { exists: true, ..NamespaceState::default() };
         if namespace != DEFAULT_NAMESPACE {
-            state.queues_max = match cluster.describe_namespace(namespace).await {
+            match cluster.describe_namespace(namespace).await {
+                Ok(_) => {}
                 Err(Error::NotFound(_)) => return Ok(NamespaceState::default()),
-                described => described?.quotas.unwrap_or_default().queues,
-            };
+                Err(error) => return Err(error.into()),
+            }
         }
+
+        let mut state = NamespaceState { exists: true, ..NamespaceState::default() };
         let client = cluster.with_namespace(namespace);
         state.policies = client.list_policies().await?;
         state.exchanges = client.list_exchanges("").await?.into_iter().map(|it| (it.name.clone(), it)).collect();

@@ -26,14 +26,15 @@ pub async fn import_definitions(
     let is_offline =
         dry_run && matches!(cluster.discover().await, Err(Error::Unavailable { .. } | Error::Timeout { .. }));
     let state = if is_offline {
-        print_warnings(
-            report,
-            &["the cluster is unreachable, so conflicts and permissions are not checked".to_owned()],
-        )?;
+        print_warnings(report, &["the cluster is unreachable, so conflicts are not checked".to_owned()])?;
         ClusterState::default()
     } else {
         ClusterState::read(cluster).await?
     };
+    if dry_run {
+        print_warnings(report, &["a dry run does not check your permissions or the namespaces' quotas".to_owned()])?;
+    }
+
     let has_headings = vhosts.iter().any(|vhost| vhost.namespace != DEFAULT_NAMESPACE);
     let (mut planner, mut rejected) = (Planner::new(state, replicas), 0_usize);
     for VirtualHost { name, namespace, definitions } in vhosts {

@@ -6,7 +6,6 @@ use dwell_proto::v1;
 
 pub use dwell_machine::limits::{POLICIES_MAX, USERS_MAX};
 
-use crate::auth::compile;
 pub use crate::broker::error::Invalid;
 use crate::broker::validate;
 
@@ -62,9 +61,4 @@ pub fn permission(user: &str, permission: &v1::Permission) -> Result<(), Invalid
     let permission = Some(permission.clone());
     let request = v1::SetPermissionRequest { user: user.into(), permission, ..Default::default() };
     validate::set_permission(request, None).map(drop)
-}
-
-/// Returns whether a permission pattern covers `name`.
-pub fn permits(pattern: &str, name: &str) -> bool {
-    pattern == ".*" || compile(pattern).ok().flatten().is_some_and(|pattern| pattern.is_match(name))
 }

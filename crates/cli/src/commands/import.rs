@@ -38,6 +38,8 @@ pub struct RabbitMqArguments {
     #[arg(long, value_name = "COUNT")]
     replicas: Option<u32>,
     /// Report what would be created, skipped, adapted or rejected, without changing anything
+    ///
+    /// Your permissions and the quotas are not checked, so the import may reject more.
     #[arg(long)]
     dry_run: bool,
     /// Move messages from the broker at this URI instead of importing definitions

@@ -2,7 +2,9 @@
 
 use std::process::Command;
 
-use dwell_client::{Client, ClientOptions, ConsumeOptions, PublishMessage, QueueSettings};
+use dwell_client::{
+    Client, ClientOptions, ConsumeOptions, NamespaceSettings, Permission, PublishMessage, QueueSettings,
+};
 use dwell_test_support::certificates::Authority;
 use dwell_test_support::environment::{TestCluster, binary, until};
 use lapin::options::{
@@ -167,12 +169,14 @@ async fn dry_run_predicts_an_import_with_authentication() {
     let import =
         format!("import rabbitmq --definitions {} --user admin --password-file {}", file.display(), password.display());
     let (predicted_code, predicted, _) = shell.run(&format!("{import} --dry-run")).await;
+    let (caveat, predicted) = predicted.split_once('\n').unwrap();
+    assert!(caveat.contains("does not check your permissions"), "{caveat}");
     assert!(admin.describe_namespace("shop").await.is_err());
     let (code, printed, error) = shell.run(&import).await;
     assert!(error.contains("1 object cannot be imported"), "{printed}{error}");
     assert!(printed.contains("queue taken rejected") && printed.contains("old needs a new password"), "{printed}");
     assert_eq!(
-        (predicted_code, predicted),
+        (predicted_code, predicted.to_owned()),
         (code, printed.replace("created", "to create").replace("existed", "exist"))
     );
     assert_eq!(admin.list_users().await.unwrap().len(), 3);
@@ -193,4 +197,15 @@ async fn dry_run_predicts_an_import_with_authentication() {
     shop.update_queue("work", QueueSettings::default().paused(true)).await.unwrap();
     let repeated = shell.run_ok(&format!("{import} --vhost shop")).await;
     assert_eq!(repeated.matches(" created").count(), repeated.matches(": 0 created").count(), "{repeated}");
+
+    // The server refuses objects for a permission or a quota, and the import continues with the others.
+    admin.create_namespace("small", NamespaceSettings::default().queues_max(1)).await.unwrap();
+    let permission = Permission { configure: "app-.*".into(), ..Permission::default() };
+    admin.with_namespace("small").set_permission("admin", permission).await.unwrap();
+    let queues = ["other", "app-1", "app-2", "app-3"].map(|name| json!({ "name": name, "vhost": "small" }));
+    std::fs::write(&file, json!({ "vhosts": [{ "name": "small" }], "queues": queues }).to_string()).unwrap();
+
+    let (_, printed, error) = shell.run(&import).await;
+    assert!(error.contains("3 objects cannot be imported"), "{printed}{error}");
+    assert!(printed.contains("queues: 1 created") && printed.contains("to configure `other`"), "{printed}");
 }
