@@ -59,7 +59,7 @@ pub enum Command {
     Steady(SteadyArguments),
     /// Check the ratios between two builds in earlier results against their targets
     Ratios(ReportArguments),
-    /// Generate tables and plots from earlier results
+    /// Generate tables from earlier results
     Report(ReportArguments),
     /// Generate the load described on standard input
     #[command(hide = true)]
@@ -78,7 +78,7 @@ pub struct Paths {
     /// Additional `nats-server` (2.10 or later) to benchmark with `sync_interval: always`
     #[arg(long, env = "NATS_SYNCED")]
     pub nats_synced: Option<PathBuf>,
-    /// Output directory for results, tables and plots
+    /// Output directory for results and tables
     #[arg(long, default_value = "target/bench")]
     pub output: PathBuf,
 }

@@ -1,10 +1,7 @@
-//! Tables and plots of the results: medians, ranges, and ratios between Dwell and the other systems.
+//! Tables of the results: medians, ranges, and ratios between Dwell and the other systems.
 
-mod style;
 mod latest;
 mod metrics;
-mod plots;
-mod points;
 mod statistics;
 pub mod targets;
 
@@ -15,7 +12,6 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use self::latest::{Latest, Systems, values};
-use self::plots::Plots;
 pub use self::statistics::Summary;
 use self::statistics::ratio;
 use crate::results::{self, REFERENCE};
@@ -25,28 +21,21 @@ const FILE_NAME: &str = "results.md";
 /// The environment properties that differ between runs on the same machine.
 const RUN_PROPERTIES: [&str; 2] = ["began", "command"];
 
-/// Reads the results in `directory`, and writes tables and plots next to them.
+/// Reads the results in `directory`, and writes tables next to them.
 pub fn write(directory: &Path) -> anyhow::Result<()> {
     let lines = results::read(directory)?;
     let latest = Latest::of(&lines);
-    let plots = plots::write(directory, &latest)?;
     let path = directory.join(FILE_NAME);
-    std::fs::write(&path, render(&latest, &plots)).with_context(|| format!("cannot write {}", path.display()))?;
-    eprintln!("tables and plots are in {}", path.display());
+    std::fs::write(&path, render(&latest)).with_context(|| format!("cannot write {}", path.display()))?;
+    eprintln!("the tables are in {}", path.display());
     Ok(())
 }
 
 /// Renders the full report as Markdown.
-fn render(latest: &Latest<'_>, plots: &Plots) -> String {
+fn render(latest: &Latest<'_>) -> String {
     let mut text = format!("# Measurements\n\n{}", environment(latest));
-    for (title, file) in &plots.overviews {
-        text.push_str(&image(title, file));
-    }
     for (workload, systems) in &latest.outcomes {
         text.push_str(&table(workload, systems));
-        if let Some(file) = plots.curves.get(*workload) {
-            text.push_str(&image(workload, file));
-        }
     }
     for ((workload, system), failures) in &latest.failures {
         for ((_, round), error) in failures {
@@ -75,10 +64,6 @@ fn environment(latest: &Latest<'_>) -> String {
         }
     }
     text
-}
-
-fn image(title: &str, file: &str) -> String {
-    format!("\n![{title}]({file})\n")
 }
 
 /// Renders the table for one workload. Each row is a metric. The columns show each system's results and the ratios
@@ -117,7 +102,7 @@ mod tests {
     use crate::results::{Line, Outcome};
 
     fn tables(lines: &[Line]) -> String {
-        render(&Latest::of(lines), &Plots::default())
+        render(&Latest::of(lines))
     }
 
     fn result(system: &str, round: usize, value: f64) -> Line {

@@ -30,7 +30,7 @@ pub use self::error::HarnessError;
 pub use self::events::{Event, EventKind, Events};
 pub use self::fault::Fault;
 pub use self::nemesis::{Choice, ClusterView, Evidence, Injected, Nemesis};
-pub use self::network::{CLIENTS, LinkRule, LinkTraffic, Network, Overhead};
+pub use self::network::{CLIENTS, LinkRule, LinkTraffic, Network};
 pub use self::plan::{Episode, Outcome, Pace, Plan, Selection};
 pub use self::sandbox::{Capabilities, Sandbox};
 pub use self::testbed::LOG_ENTRIES_KEPT;

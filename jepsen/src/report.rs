@@ -19,12 +19,11 @@ pub use self::tables::text;
 
 /// Writes all report files to `directory`, creating it if necessary.
 ///
-/// The files are `history.edn`, `history.jsonl`, `report.txt`, `report.json`, `timeline.html`, `latency.svg` and
+/// The files are `history.jsonl`, `report.txt`, `report.json`, `timeline.html`, `latency.svg` and
 /// `rate.svg`. The checkers can be rerun on `history.jsonl`.
 pub fn write_all(directory: &Path, history: &History, report: &Report) -> Result<(), ReportError> {
     fs::create_dir_all(directory)?;
     let create = |name: &str| File::create(directory.join(name)).map(BufWriter::new);
-    history.write_edn(&mut create("history.edn")?)?;
     history.write_json(&mut create("history.jsonl")?)?;
     fs::write(directory.join("report.txt"), text(report))?;
     serde_json::to_writer_pretty(create("report.json")?, report)?;

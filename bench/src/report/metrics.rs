@@ -49,9 +49,9 @@ const PREFIXES: [&str; 45] = [
     "received_again",
 ];
 /// The quantile labels in metric names, in display order.
-pub const QUANTILES: [&str; 4] = ["p50", "p99", "p99.9", "max"];
+const QUANTILES: [&str; 4] = ["p50", "p99", "p99.9", "max"];
 /// The labels for the failover downtime statistics, in display order.
-pub const GAPS: [&str; 3] = ["shortest", "median", "longest"];
+const GAPS: [&str; 3] = ["shortest", "median", "longest"];
 
 /// Returns the sort key of a metric. Unknown metrics sort last, by name.
 pub fn rank(name: &str) -> (usize, usize, &str) {

@@ -1,19 +1,16 @@
 //! The network between nodes and clients, with injectable partitions, latency and packet loss.
 
-mod overhead;
 mod rule;
 mod switch;
 
 use std::net::Ipv4Addr;
 
-pub use self::overhead::Overhead;
 pub use self::rule::LinkRule;
 pub use self::switch::LinkTraffic;
 use self::switch::Switch;
 use super::node_id::NodeId;
 use crate::harness::command::run;
 use crate::harness::error::HarnessError;
-use crate::harness::namespace::NamespaceThread;
 use crate::harness::sandbox::{Capabilities, NAME_PREFIX};
 
 /// The endpoint number that represents all clients in the test network. Nodes use their node IDs as endpoint numbers.
@@ -123,12 +120,6 @@ impl Network {
             }
         }
         total
-    }
-
-    /// Measures the latency and throughput of the user-space switch between the clients and node 1.
-    pub fn measure(&self) -> Result<Overhead, HarnessError> {
-        let server = NamespaceThread::start(self.namespace(1).as_deref())?;
-        overhead::measure(&server, self.address(1))
     }
 }
 

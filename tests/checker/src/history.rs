@@ -6,7 +6,6 @@
 
 mod event;
 pub mod amqp;
-mod edn;
 mod recorder;
 
 pub use self::event::{

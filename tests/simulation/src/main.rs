@@ -52,7 +52,7 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', conflicts_with = "epilogue")]
     scenarios: Vec<Scenario>,
 
-    /// Directory to write the history to, as EDN and JSON Lines
+    /// Directory to write the history to, as JSON Lines
     #[arg(long, value_name = "DIRECTORY")]
     history: Option<PathBuf>,
 
@@ -137,7 +137,6 @@ fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
 
 fn write_history(outcome: &Outcome, directory: &std::path::Path) -> anyhow::Result<()> {
     fs::create_dir_all(directory)?;
-    outcome.history.write_edn(&mut BufWriter::new(fs::File::create(directory.join("history.edn"))?))?;
     outcome.history.write_json(&mut BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
     fs::write(directory.join("jobs.txt"), format!("{:#?}\n", outcome.jobs))?;
     Ok(())

@@ -173,12 +173,6 @@ pub async fn start(
     let first = cluster.wait_recovered(UP_TIMEOUT, UP_TIMEOUT).await;
     anyhow::ensure!(first.missing.is_empty(), "the cluster failed to start: {}", first.missing.join(", "));
     println!("{} nodes up after {:.1?}", common.nodes, first.took);
-    let overhead = tokio::task::block_in_place(|| cluster.network().measure())?;
-    println!(
-        "network: round-trip time {:.0?}, throughput {:.0} MB/s per connection",
-        overhead.round_trip,
-        overhead.bytes_per_second / 1e6
-    );
     Ok(cluster)
 }
 
