@@ -46,6 +46,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     types.skip_debug([".dwell.v1.PushSettings", ".dwell.v1.DeclareQueueResponse", ".dwell.v1.UpdateQueueResponse"]);
     tonic_prost_build::configure()
         .codec_path("crate::request::RequestCodec")
+        // This lets a fake node implement only the methods that its tests call.
+        .generate_default_stubs(true)
         .bytes(".")
         .btree_map(".dwell.v1.Message.headers")
         .btree_map(".dwell.v1.Message.header_types")

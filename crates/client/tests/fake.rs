@@ -234,13 +234,10 @@ type Responses<T> = std::pin::Pin<Box<dyn Stream<Item = Result<T, Status>> + Sen
 
 #[tonic::async_trait]
 impl Messages for Service {
-    type PublishStreamStream = Responses<v1::PublishStreamResponse>;
-    type ConsumeStream = Responses<v1::ConsumeResponse>;
-
     async fn publish_stream(
         &self,
         request: Request<Streaming<v1::PublishStreamRequest>>,
-    ) -> Result<Response<Self::PublishStreamStream>, Status> {
+    ) -> Result<Response<Responses<v1::PublishStreamResponse>>, Status> {
         self.check_cluster(&request)?;
         self.stream(request.into_inner(), &self.published).await
     }
@@ -248,7 +245,7 @@ impl Messages for Service {
     async fn consume(
         &self,
         request: Request<Streaming<v1::ConsumeRequest>>,
-    ) -> Result<Response<Self::ConsumeStream>, Status> {
+    ) -> Result<Response<Responses<v1::ConsumeResponse>>, Status> {
         self.stream(request.into_inner(), &self.consumed).await
     }
 
@@ -267,31 +264,6 @@ impl Messages for Service {
     ) -> Result<Response<v1::GetQueueCountsResponse>, Status> {
         self.record_consistency(&request);
         self.respond(v1::GetQueueCountsResponse::default())
-    }
-
-    async fn list_producers(
-        &self,
-        _: Request<v1::ListProducersRequest>,
-    ) -> Result<Response<v1::ListProducersResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn delete_producer(
-        &self,
-        _: Request<v1::DeleteProducerRequest>,
-    ) -> Result<Response<v1::DeleteProducerResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn get_producer(
-        &self,
-        _: Request<v1::GetProducerRequest>,
-    ) -> Result<Response<v1::GetProducerResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn publish(&self, _: Request<v1::PublishRequest>) -> Result<Response<v1::PublishResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn receive(&self, _: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
@@ -316,10 +288,6 @@ impl Messages for Service {
             Some(status) => Err(status),
             None => self.respond(v1::TransactResponse { results }),
         }
-    }
-
-    async fn extend(&self, _: Request<v1::ExtendRequest>) -> Result<Response<v1::ExtendResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 
@@ -399,14 +367,6 @@ fn stored_message(sequence: u64) -> v1::StoredMessage {
 
 #[tonic::async_trait]
 impl Inventory for Service {
-    type ListErrorGroupsStream = Responses<v1::ListErrorGroupsResponse>;
-    type RecallMatchingStream = Responses<v1::MutationProgress>;
-    type RescheduleMatchingStream = Responses<v1::MutationProgress>;
-    type ExpireMatchingStream = Responses<v1::MutationProgress>;
-    type RetryMatchingStream = Responses<v1::MutationProgress>;
-    type MoveMatchingStream = Responses<v1::MutationProgress>;
-    type SearchMessagesStream = Responses<v1::SearchProgress>;
-
     async fn recall(&self, request: Request<v1::RecallRequest>) -> Result<Response<v1::MutationResponse>, Status> {
         let answer = {
             let mut script = self.script.lock();
@@ -419,25 +379,11 @@ impl Inventory for Service {
     async fn recall_matching(
         &self,
         request: Request<v1::RecallMatchingRequest>,
-    ) -> Result<Response<Self::RecallMatchingStream>, Status> {
+    ) -> Result<Response<Responses<v1::MutationProgress>>, Status> {
         self.check()?;
         self.script.lock().recalls_matching.push(request.into_inner());
         let steps = std::mem::take(&mut self.script.lock().steps);
         self.respond(futures::stream::iter(steps).boxed())
-    }
-
-    async fn reschedule_matching(
-        &self,
-        _: Request<v1::RescheduleMatchingRequest>,
-    ) -> Result<Response<Self::RescheduleMatchingStream>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn expire_matching(
-        &self,
-        _: Request<v1::ExpireMatchingRequest>,
-    ) -> Result<Response<Self::ExpireMatchingStream>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn mutate_batch(
@@ -448,35 +394,6 @@ impl Inventory for Service {
         let (answer, answered) = tokio::sync::oneshot::channel();
         batches.send((request.into_inner(), answer)).await.unwrap();
         self.respond(answered.await.unwrap()?)
-    }
-
-    async fn retry(&self, _: Request<v1::RetryRequest>) -> Result<Response<v1::MutationResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn get_outcome(&self, _: Request<v1::GetOutcomeRequest>) -> Result<Response<v1::GetOutcomeResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn retry_matching(
-        &self,
-        _: Request<v1::RetryMatchingRequest>,
-    ) -> Result<Response<Self::RetryMatchingStream>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn move_matching(
-        &self,
-        _: Request<v1::MoveMatchingRequest>,
-    ) -> Result<Response<Self::MoveMatchingStream>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn search_messages(
-        &self,
-        _: Request<v1::SearchMessagesRequest>,
-    ) -> Result<Response<Self::SearchMessagesStream>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     /// Returns messages 1 and 2 on the first page and 3 on the second.
@@ -494,14 +411,6 @@ impl Inventory for Service {
         self.respond(v1::BrowseMessagesResponse { messages, next_page_token: next.into() })
     }
 
-    async fn reschedule(&self, _: Request<v1::RescheduleRequest>) -> Result<Response<v1::MutationResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn expire_now(&self, _: Request<v1::ExpireNowRequest>) -> Result<Response<v1::MutationResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
     /// For the message ID `m`, returns three messages split across two pages.
     async fn get_message(
         &self,
@@ -515,49 +424,6 @@ impl Inventory for Service {
         };
         self.respond(v1::GetMessageResponse { message, additional, has_more })
     }
-
-    async fn get_job_history(
-        &self,
-        _: Request<v1::GetJobHistoryRequest>,
-    ) -> Result<Response<v1::GetJobHistoryResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn export_messages(
-        &self,
-        _: Request<v1::ExportMessagesRequest>,
-    ) -> Result<Response<v1::ExportMessagesResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn list_finished_jobs(
-        &self,
-        _: Request<v1::ListFinishedJobsRequest>,
-    ) -> Result<Response<v1::ListFinishedJobsResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn list_error_groups(
-        &self,
-        _: Request<v1::ListErrorGroupsRequest>,
-    ) -> Result<Response<Self::ListErrorGroupsStream>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn get_history(&self, _: Request<v1::GetHistoryRequest>) -> Result<Response<v1::GetHistoryResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn get_timeline(
-        &self,
-        _: Request<v1::GetTimelineRequest>,
-    ) -> Result<Response<v1::GetTimelineResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn forecast(&self, _: Request<v1::ForecastRequest>) -> Result<Response<v1::ForecastResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
 }
 
 #[tonic::async_trait]
@@ -569,55 +435,6 @@ impl Schedules for Service {
         self.script.lock().triggered += 1;
         self.check()?;
         self.respond(v1::TriggerScheduleResponse::default())
-    }
-
-    async fn declare_schedule(
-        &self,
-        _: Request<v1::DeclareScheduleRequest>,
-    ) -> Result<Response<v1::DeclareScheduleResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn delete_schedule(
-        &self,
-        _: Request<v1::DeleteScheduleRequest>,
-    ) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn pause_schedule(
-        &self,
-        _: Request<v1::PauseScheduleRequest>,
-    ) -> Result<Response<v1::PauseScheduleResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn resume_schedule(
-        &self,
-        _: Request<v1::ResumeScheduleRequest>,
-    ) -> Result<Response<v1::ResumeScheduleResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn describe_schedule(
-        &self,
-        _: Request<v1::DescribeScheduleRequest>,
-    ) -> Result<Response<v1::DescribeScheduleResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn list_schedules(
-        &self,
-        _: Request<v1::ListSchedulesRequest>,
-    ) -> Result<Response<v1::ListSchedulesResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn preview_schedule(
-        &self,
-        _: Request<v1::PreviewScheduleRequest>,
-    ) -> Result<Response<v1::PreviewScheduleResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 
@@ -632,47 +449,6 @@ impl Cluster for Service {
             Some(status) => Ok(Response::new(status)),
             None => Err(Status::unimplemented("not implemented by the fake node")),
         }
-    }
-
-    async fn request_erasure(
-        &self,
-        _: Request<v1::RequestErasureRequest>,
-    ) -> Result<Response<v1::RequestErasureResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn get_erasure_status(
-        &self,
-        _: Request<v1::GetErasureStatusRequest>,
-    ) -> Result<Response<v1::GetErasureStatusResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    type ScrubStream = Responses<v1::ScrubProgress>;
-
-    async fn scrub(&self, _request: Request<v1::ScrubRequest>) -> Result<Response<Self::ScrubStream>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn list_connections(
-        &self,
-        _: Request<v1::ListConnectionsRequest>,
-    ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn create_snapshot(
-        &self,
-        _request: Request<v1::CreateSnapshotRequest>,
-    ) -> Result<Response<v1::CreateSnapshotResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
-    }
-
-    async fn get_state_digest(
-        &self,
-        _: Request<v1::GetStateDigestRequest>,
-    ) -> Result<Response<v1::GetStateDigestResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 

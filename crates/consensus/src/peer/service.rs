@@ -69,12 +69,10 @@ impl RaftService for PeerService {
         Ok(Response::new(vote_response_to_wire(&answer.map_err(stopped)?, group.gate.accepted_loss().term())))
     }
 
-    type AppendStream = BoxStream<'static, Result<wire::AppendResponse, Status>>;
-
     async fn append(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
-    ) -> Result<Response<Self::AppendStream>, Status> {
+    ) -> Result<Response<BoxStream<'static, Result<wire::AppendResponse, Status>>>, Status> {
         let mut messages = request.into_inner();
         let first = messages.message().await?.and_then(|message| message.part);
         let Some(wire::append_request::Part::Begin(route)) = first else {

@@ -98,13 +98,11 @@ impl ExternalScaler for Scaler {
         self.counted(self.answer_is_active(&namespace, request.into_inner()).await)
     }
 
-    type StreamIsActiveStream = BoxStream<'static, Result<IsActiveResponse, Status>>;
-
     #[tracing::instrument(skip_all, fields(namespace = %request.get_ref().namespace, name = %request.get_ref().name))]
     async fn stream_is_active(
         &self,
         request: Request<ScaledObjectRef>,
-    ) -> Result<Response<Self::StreamIsActiveStream>, Status> {
+    ) -> Result<Response<BoxStream<'static, Result<IsActiveResponse, Status>>>, Status> {
         let namespace = self.authorize(&request, request.get_ref())?;
         self.counted(self.watch(namespace, request.into_inner()).map(Watch::into_stream))
     }
