@@ -35,7 +35,10 @@ def test_the_demo_serves_the_api_and_seeds_only_once(tmp_path: Path) -> None:
                 assert connection.getresponse().status == 401
 
             assert sum(client.timeline("730d").queues.values()) > 29_000
-            assert client.queue("webhooks.dead").receive() is not None
+            dead_letter = client.queue("webhooks.dead").receive()
+            assert dead_letter is not None
+            assert dead_letter.deaths[0].reason == "exhausted"
+            assert dead_letter.deaths[0].stack_trace.startswith("Traceback")
             client.schedule("nightly-settlement").delete()
 
         with demo(tmp_path, port) as (client, _):
