@@ -194,3 +194,12 @@ func GroupConcurrencyMax(value uint32) QueueSetting {
 func RoundRobin(value bool) QueueSetting {
 	return QueueSetting{"round_robin", func(d *declaration) { d.Settings.RoundRobin = value }}
 }
+
+// StalledAfter is a queue setting.
+// The time within which a due message must succeed, or the queue is reported as stalled. Defaults to 15 minutes.
+//
+// From 100 ms to 10 years. It covers waiting, running and retries, but not the wait for a rate limit. It affects only
+// the queue's status, and never delivery.
+func StalledAfter(value time.Duration) QueueSetting {
+	return QueueSetting{"stalled_after_ms", func(d *declaration) { d.Settings.StalledAfterMs = int64(millis(value)) }}
+}

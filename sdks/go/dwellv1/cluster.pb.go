@@ -76,6 +76,63 @@ func (ClientProtocol) EnumDescriptor() ([]byte, []int) {
 	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{0}
 }
 
+// The summary of the health. It is the same for every user.
+type ClusterHealth_Verdict int32
+
+const (
+	// Not used.
+	ClusterHealth_VERDICT_UNSPECIFIED ClusterHealth_Verdict = 0
+	// There is a leader, and there are no warnings.
+	ClusterHealth_VERDICT_HEALTHY ClusterHealth_Verdict = 1
+	// There is a leader, but there are warnings.
+	ClusterHealth_VERDICT_DEGRADED ClusterHealth_Verdict = 2
+	// The node is not in contact with both a leader and a majority of the voters.
+	ClusterHealth_VERDICT_UNAVAILABLE ClusterHealth_Verdict = 3
+)
+
+// Enum value maps for ClusterHealth_Verdict.
+var (
+	ClusterHealth_Verdict_name = map[int32]string{
+		0: "VERDICT_UNSPECIFIED",
+		1: "VERDICT_HEALTHY",
+		2: "VERDICT_DEGRADED",
+		3: "VERDICT_UNAVAILABLE",
+	}
+	ClusterHealth_Verdict_value = map[string]int32{
+		"VERDICT_UNSPECIFIED": 0,
+		"VERDICT_HEALTHY":     1,
+		"VERDICT_DEGRADED":    2,
+		"VERDICT_UNAVAILABLE": 3,
+	}
+)
+
+func (x ClusterHealth_Verdict) Enum() *ClusterHealth_Verdict {
+	p := new(ClusterHealth_Verdict)
+	*p = x
+	return p
+}
+
+func (x ClusterHealth_Verdict) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ClusterHealth_Verdict) Descriptor() protoreflect.EnumDescriptor {
+	return file_dwell_v1_cluster_proto_enumTypes[1].Descriptor()
+}
+
+func (ClusterHealth_Verdict) Type() protoreflect.EnumType {
+	return &file_dwell_v1_cluster_proto_enumTypes[1]
+}
+
+func (x ClusterHealth_Verdict) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ClusterHealth_Verdict.Descriptor instead.
+func (ClusterHealth_Verdict) EnumDescriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{22, 0}
+}
+
 // The synchronization state of cluster time.
 type ClockStatus_Mode int32
 
@@ -122,11 +179,11 @@ func (x ClockStatus_Mode) String() string {
 }
 
 func (ClockStatus_Mode) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_cluster_proto_enumTypes[1].Descriptor()
+	return file_dwell_v1_cluster_proto_enumTypes[2].Descriptor()
 }
 
 func (ClockStatus_Mode) Type() protoreflect.EnumType {
-	return &file_dwell_v1_cluster_proto_enumTypes[1]
+	return &file_dwell_v1_cluster_proto_enumTypes[2]
 }
 
 func (x ClockStatus_Mode) Number() protoreflect.EnumNumber {
@@ -135,7 +192,7 @@ func (x ClockStatus_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClockStatus_Mode.Descriptor instead.
 func (ClockStatus_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{24, 0}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{25, 0}
 }
 
 // Request message for `Membership.AddMember`.
@@ -688,7 +745,8 @@ type ListConnectionsRequest struct {
 	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` of the previous page. Only connections with a greater `id` are returned.
 	PageToken uint64 `protobuf:"varint,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// If set, only connections whose address, user or namespace contains this text are returned. At most 255 bytes.
+	// If set, only connections whose address, client name, user or namespace contains this text are returned. At most
+	// 255 bytes.
 	Contains      string `protobuf:"bytes,3,opt,name=contains,proto3" json:"contains,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -817,6 +875,9 @@ type ClientConnection struct {
 	Namespace string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// When the connection was accepted, in milliseconds since the Unix epoch.
 	ConnectedAtMs int64 `protobuf:"varint,7,opt,name=connected_at_ms,json=connectedAtMs,proto3" json:"connected_at_ms,omitempty"`
+	// The name that the client gave itself, if any, truncated to 128 characters. For AMQP, it is the client property
+	// `connection_name`, or else `product`. For gRPC, it is the user agent. It is not verified.
+	ClientName    string `protobuf:"bytes,8,opt,name=client_name,json=clientName,proto3" json:"client_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -898,6 +959,13 @@ func (x *ClientConnection) GetConnectedAtMs() int64 {
 		return x.ConnectedAtMs
 	}
 	return 0
+}
+
+func (x *ClientConnection) GetClientName() string {
+	if x != nil {
+		return x.ClientName
+	}
+	return ""
 }
 
 // Request message for `Cluster.RequestErasure`.
@@ -1313,13 +1381,12 @@ type GetClusterStatusResponse struct {
 	ReplicationFault string `protobuf:"bytes,18,opt,name=replication_fault,json=replicationFault,proto3" json:"replication_fault,omitempty"`
 	// The authenticated user who made this call. Empty if authentication is disabled.
 	User string `protobuf:"bytes,25,opt,name=user,proto3" json:"user,omitempty"`
-	// The namespaces that have a voter with which this node has no contact, excluding `default`. A call to a namespace
-	// other than `default` reports only that namespace. The list is available without a leader, and may be stale.
-	DegradedNamespaces []*DegradedNamespace `protobuf:"bytes,30,rep,name=degraded_namespaces,json=degradedNamespaces,proto3" json:"degraded_namespaces,omitempty"`
 	// The IDs of the nodes that are being drained.
 	DrainingNodeIds []uint64 `protobuf:"varint,31,rep,packed,name=draining_node_ids,json=drainingNodeIds,proto3" json:"draining_node_ids,omitempty"`
 	// This node's part in the continuous archive. Unset if it has no archive, or in a namespace other than `default`.
-	Archive       *ArchiveStatus `protobuf:"bytes,45,opt,name=archive,proto3" json:"archive,omitempty"`
+	Archive *ArchiveStatus `protobuf:"bytes,45,opt,name=archive,proto3" json:"archive,omitempty"`
+	// The health of the cluster. A call to a namespace other than `default` assesses only that namespace.
+	Health        *ClusterHealth `protobuf:"bytes,46,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1487,13 +1554,6 @@ func (x *GetClusterStatusResponse) GetUser() string {
 	return ""
 }
 
-func (x *GetClusterStatusResponse) GetDegradedNamespaces() []*DegradedNamespace {
-	if x != nil {
-		return x.DegradedNamespaces
-	}
-	return nil
-}
-
 func (x *GetClusterStatusResponse) GetDrainingNodeIds() []uint64 {
 	if x != nil {
 		return x.DrainingNodeIds
@@ -1504,6 +1564,13 @@ func (x *GetClusterStatusResponse) GetDrainingNodeIds() []uint64 {
 func (x *GetClusterStatusResponse) GetArchive() *ArchiveStatus {
 	if x != nil {
 		return x.Archive
+	}
+	return nil
+}
+
+func (x *GetClusterStatusResponse) GetHealth() *ClusterHealth {
+	if x != nil {
+		return x.Health
 	}
 	return nil
 }
@@ -1582,31 +1649,42 @@ func (x *ArchiveStatus) GetGaps() uint64 {
 	return 0
 }
 
-// A namespace with at least one unreachable voter.
-type DegradedNamespace struct {
+// The health of a cluster or a namespace, as seen by the responding node. A node that is cut off from the majority
+// reports `VERDICT_UNAVAILABLE` even if the other nodes are working.
+type ClusterHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the namespace.
-	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The IDs of the nodes of which the namespace needs a majority, including the unreachable ones.
-	VoterIds      []uint64 `protobuf:"varint,2,rep,packed,name=voter_ids,json=voterIds,proto3" json:"voter_ids,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The verdict.
+	Verdict ClusterHealth_Verdict `protobuf:"varint,1,opt,name=verdict,proto3,enum=dwell.v1.ClusterHealth_Verdict" json:"verdict,omitempty"`
+	// The reasons for the verdict, for people to read. Only administrators see the details of a node's problems.
+	Warnings []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The ID of the leader. Unset if the verdict is `VERDICT_UNAVAILABLE`.
+	LeaderId *uint64 `protobuf:"varint,3,opt,name=leader_id,json=leaderId,proto3,oneof" json:"leader_id,omitempty"`
+	// The members that the node is not in contact with.
+	UnreachableNodeIds []uint64 `protobuf:"varint,4,rep,packed,name=unreachable_node_ids,json=unreachableNodeIds,proto3" json:"unreachable_node_ids,omitempty"`
+	// The namespaces that missing voters have left without a majority or without redundancy, among those that the user
+	// may access.
+	NamespacesAtRisk []*NamespaceAtRisk `protobuf:"bytes,5,rep,name=namespaces_at_risk,json=namespacesAtRisk,proto3" json:"namespaces_at_risk,omitempty"`
+	// The namespaces in which the relay of an outbox is absent or has a problem, among those that the user may access.
+	// `Outboxes.ListOutboxes` has the details.
+	UnhealthyOutboxNamespaces []string `protobuf:"bytes,6,rep,name=unhealthy_outbox_namespaces,json=unhealthyOutboxNamespaces,proto3" json:"unhealthy_outbox_namespaces,omitempty"`
+	unknownFields             protoimpl.UnknownFields
+	sizeCache                 protoimpl.SizeCache
 }
 
-func (x *DegradedNamespace) Reset() {
-	*x = DegradedNamespace{}
+func (x *ClusterHealth) Reset() {
+	*x = ClusterHealth{}
 	mi := &file_dwell_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *DegradedNamespace) String() string {
+func (x *ClusterHealth) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*DegradedNamespace) ProtoMessage() {}
+func (*ClusterHealth) ProtoMessage() {}
 
-func (x *DegradedNamespace) ProtoReflect() protoreflect.Message {
+func (x *ClusterHealth) ProtoReflect() protoreflect.Message {
 	mi := &file_dwell_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1618,23 +1696,124 @@ func (x *DegradedNamespace) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use DegradedNamespace.ProtoReflect.Descriptor instead.
-func (*DegradedNamespace) Descriptor() ([]byte, []int) {
+// Deprecated: Use ClusterHealth.ProtoReflect.Descriptor instead.
+func (*ClusterHealth) Descriptor() ([]byte, []int) {
 	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
-func (x *DegradedNamespace) GetName() string {
+func (x *ClusterHealth) GetVerdict() ClusterHealth_Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return ClusterHealth_VERDICT_UNSPECIFIED
+}
+
+func (x *ClusterHealth) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *ClusterHealth) GetLeaderId() uint64 {
+	if x != nil && x.LeaderId != nil {
+		return *x.LeaderId
+	}
+	return 0
+}
+
+func (x *ClusterHealth) GetUnreachableNodeIds() []uint64 {
+	if x != nil {
+		return x.UnreachableNodeIds
+	}
+	return nil
+}
+
+func (x *ClusterHealth) GetNamespacesAtRisk() []*NamespaceAtRisk {
+	if x != nil {
+		return x.NamespacesAtRisk
+	}
+	return nil
+}
+
+func (x *ClusterHealth) GetUnhealthyOutboxNamespaces() []string {
+	if x != nil {
+		return x.UnhealthyOutboxNamespaces
+	}
+	return nil
+}
+
+// A namespace with missing voters that is unavailable, or would be after one more failure.
+type NamespaceAtRisk struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the namespace.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The IDs of the nodes of which the namespace needs a majority, including the missing ones.
+	VoterIds []uint64 `protobuf:"varint,2,rep,packed,name=voter_ids,json=voterIds,proto3" json:"voter_ids,omitempty"`
+	// The voters that are unreachable or have been removed from the cluster.
+	MissingIds []uint64 `protobuf:"varint,3,rep,packed,name=missing_ids,json=missingIds,proto3" json:"missing_ids,omitempty"`
+	// Whether the remaining voters are too few to elect a leader.
+	MajorityLost  bool `protobuf:"varint,4,opt,name=majority_lost,json=majorityLost,proto3" json:"majority_lost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamespaceAtRisk) Reset() {
+	*x = NamespaceAtRisk{}
+	mi := &file_dwell_v1_cluster_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceAtRisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceAtRisk) ProtoMessage() {}
+
+func (x *NamespaceAtRisk) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_cluster_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceAtRisk.ProtoReflect.Descriptor instead.
+func (*NamespaceAtRisk) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *NamespaceAtRisk) GetName() string {
 	if x != nil {
 		return x.Name
 	}
 	return ""
 }
 
-func (x *DegradedNamespace) GetVoterIds() []uint64 {
+func (x *NamespaceAtRisk) GetVoterIds() []uint64 {
 	if x != nil {
 		return x.VoterIds
 	}
 	return nil
+}
+
+func (x *NamespaceAtRisk) GetMissingIds() []uint64 {
+	if x != nil {
+		return x.MissingIds
+	}
+	return nil
+}
+
+func (x *NamespaceAtRisk) GetMajorityLost() bool {
+	if x != nil {
+		return x.MajorityLost
+	}
+	return false
 }
 
 // A node's disk usage, in bytes.
@@ -1658,7 +1837,7 @@ type DiskSpace struct {
 
 func (x *DiskSpace) Reset() {
 	*x = DiskSpace{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[23]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +1849,7 @@ func (x *DiskSpace) String() string {
 func (*DiskSpace) ProtoMessage() {}
 
 func (x *DiskSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[23]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +1862,7 @@ func (x *DiskSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpace.ProtoReflect.Descriptor instead.
 func (*DiskSpace) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DiskSpace) GetFreeBytes() uint64 {
@@ -1746,7 +1925,7 @@ type ClockStatus struct {
 
 func (x *ClockStatus) Reset() {
 	*x = ClockStatus{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[24]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1937,7 @@ func (x *ClockStatus) String() string {
 func (*ClockStatus) ProtoMessage() {}
 
 func (x *ClockStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[24]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1950,7 @@ func (x *ClockStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockStatus.ProtoReflect.Descriptor instead.
 func (*ClockStatus) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ClockStatus) GetMode() ClockStatus_Mode {
@@ -1833,7 +2012,7 @@ type NodeClock struct {
 
 func (x *NodeClock) Reset() {
 	*x = NodeClock{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[25]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +2024,7 @@ func (x *NodeClock) String() string {
 func (*NodeClock) ProtoMessage() {}
 
 func (x *NodeClock) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[25]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +2037,7 @@ func (x *NodeClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeClock.ProtoReflect.Descriptor instead.
 func (*NodeClock) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeClock) GetNodeId() uint64 {
@@ -1908,7 +2087,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_dwell_v1_cluster_proto_msgTypes[26]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2099,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_cluster_proto_msgTypes[26]
+	mi := &file_dwell_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2112,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Member) GetNodeId() uint64 {
@@ -2018,7 +2197,7 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\bcontains\x18\x03 \x01(\tR\bcontains\"\x7f\n" +
 	"\x17ListConnectionsResponse\x12<\n" +
 	"\vconnections\x18\x01 \x03(\v2\x1a.dwell.v1.ClientConnectionR\vconnections\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken\"\xe5\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken\"\x86\x02\n" +
 	"\x10ClientConnection\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x124\n" +
@@ -2026,7 +2205,9 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12\x1c\n" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\x12&\n" +
-	"\x0fconnected_at_ms\x18\a \x01(\x03R\rconnectedAtMs\"\x17\n" +
+	"\x0fconnected_at_ms\x18\a \x01(\x03R\rconnectedAtMs\x12\x1f\n" +
+	"\vclient_name\x18\b \x01(\tR\n" +
+	"clientName\"\x17\n" +
 	"\x15RequestErasureRequest\"~\n" +
 	"\x16RequestErasureResponse\x12\x1d\n" +
 	"\n" +
@@ -2049,7 +2230,7 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"corruption\x18\x06 \x01(\tR\n" +
 	"corruption\x12\x1a\n" +
 	"\brepaired\x18\a \x01(\bR\brepaired\"\x19\n" +
-	"\x17GetClusterStatusRequest\"\xf4\x06\n" +
+	"\x17GetClusterStatusRequest\"\xdd\x06\n" +
 	"\x18GetClusterStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\x04R\x06nodeId\x12 \n" +
 	"\tleader_id\x18\x02 \x01(\x04H\x00R\bleaderId\x88\x01\x01\x12\x12\n" +
@@ -2071,21 +2252,38 @@ const file_dwell_v1_cluster_proto_rawDesc = "" +
 	"\x12build_tzdb_version\x18\x10 \x01(\tR\x10buildTzdbVersion\x12'\n" +
 	"\x04disk\x18\x11 \x01(\v2\x13.dwell.v1.DiskSpaceR\x04disk\x12+\n" +
 	"\x11replication_fault\x18\x12 \x01(\tR\x10replicationFault\x12\x12\n" +
-	"\x04user\x18\x19 \x01(\tR\x04user\x12L\n" +
-	"\x13degraded_namespaces\x18\x1e \x03(\v2\x1b.dwell.v1.DegradedNamespaceR\x12degradedNamespaces\x12*\n" +
+	"\x04user\x18\x19 \x01(\tR\x04user\x12*\n" +
 	"\x11draining_node_ids\x18\x1f \x03(\x04R\x0fdrainingNodeIds\x121\n" +
-	"\aarchive\x18- \x01(\v2\x17.dwell.v1.ArchiveStatusR\aarchiveB\f\n" +
+	"\aarchive\x18- \x01(\v2\x17.dwell.v1.ArchiveStatusR\aarchive\x12/\n" +
+	"\x06health\x18. \x01(\v2\x17.dwell.v1.ClusterHealthR\x06healthB\f\n" +
 	"\n" +
-	"_leader_id\"\x97\x01\n" +
+	"_leader_idJ\x04\b\x1e\x10\x1f\"\x97\x01\n" +
 	"\rArchiveStatus\x12/\n" +
 	"\x11recovery_point_ms\x18\x01 \x01(\x03H\x00R\x0frecoveryPointMs\x88\x01\x01\x12\x15\n" +
 	"\x06lag_ms\x18\x02 \x01(\x03R\x05lagMs\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x12\n" +
 	"\x04gaps\x18\x04 \x01(\x04R\x04gapsB\x14\n" +
-	"\x12_recovery_point_ms\"D\n" +
-	"\x11DegradedNamespace\x12\x12\n" +
+	"\x12_recovery_point_ms\"\xb9\x03\n" +
+	"\rClusterHealth\x129\n" +
+	"\averdict\x18\x01 \x01(\x0e2\x1f.dwell.v1.ClusterHealth.VerdictR\averdict\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12 \n" +
+	"\tleader_id\x18\x03 \x01(\x04H\x00R\bleaderId\x88\x01\x01\x120\n" +
+	"\x14unreachable_node_ids\x18\x04 \x03(\x04R\x12unreachableNodeIds\x12G\n" +
+	"\x12namespaces_at_risk\x18\x05 \x03(\v2\x19.dwell.v1.NamespaceAtRiskR\x10namespacesAtRisk\x12>\n" +
+	"\x1bunhealthy_outbox_namespaces\x18\x06 \x03(\tR\x19unhealthyOutboxNamespaces\"f\n" +
+	"\aVerdict\x12\x17\n" +
+	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fVERDICT_HEALTHY\x10\x01\x12\x14\n" +
+	"\x10VERDICT_DEGRADED\x10\x02\x12\x17\n" +
+	"\x13VERDICT_UNAVAILABLE\x10\x03B\f\n" +
+	"\n" +
+	"_leader_id\"\x88\x01\n" +
+	"\x0fNamespaceAtRisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
-	"\tvoter_ids\x18\x02 \x03(\x04R\bvoterIds\"\xbc\x01\n" +
+	"\tvoter_ids\x18\x02 \x03(\x04R\bvoterIds\x12\x1f\n" +
+	"\vmissing_ids\x18\x03 \x03(\x04R\n" +
+	"missingIds\x12#\n" +
+	"\rmajority_lost\x18\x04 \x01(\bR\fmajorityLost\"\xbc\x01\n" +
 	"\tDiskSpace\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x01 \x01(\x04R\tfreeBytes\x12\x1b\n" +
@@ -2153,74 +2351,78 @@ func file_dwell_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_cluster_proto_rawDescData
 }
 
-var file_dwell_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_dwell_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_dwell_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_dwell_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_dwell_v1_cluster_proto_goTypes = []any{
 	(ClientProtocol)(0),              // 0: dwell.v1.ClientProtocol
-	(ClockStatus_Mode)(0),            // 1: dwell.v1.ClockStatus.Mode
-	(*AddMemberRequest)(nil),         // 2: dwell.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),        // 3: dwell.v1.AddMemberResponse
-	(*RemoveMemberRequest)(nil),      // 4: dwell.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),     // 5: dwell.v1.RemoveMemberResponse
-	(*TransferLeaderRequest)(nil),    // 6: dwell.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),   // 7: dwell.v1.TransferLeaderResponse
-	(*GetStateDigestRequest)(nil),    // 8: dwell.v1.GetStateDigestRequest
-	(*GetStateDigestResponse)(nil),   // 9: dwell.v1.GetStateDigestResponse
-	(*CreateSnapshotRequest)(nil),    // 10: dwell.v1.CreateSnapshotRequest
-	(*CreateSnapshotResponse)(nil),   // 11: dwell.v1.CreateSnapshotResponse
-	(*ListConnectionsRequest)(nil),   // 12: dwell.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil),  // 13: dwell.v1.ListConnectionsResponse
-	(*ClientConnection)(nil),         // 14: dwell.v1.ClientConnection
-	(*RequestErasureRequest)(nil),    // 15: dwell.v1.RequestErasureRequest
-	(*RequestErasureResponse)(nil),   // 16: dwell.v1.RequestErasureResponse
-	(*GetErasureStatusRequest)(nil),  // 17: dwell.v1.GetErasureStatusRequest
-	(*GetErasureStatusResponse)(nil), // 18: dwell.v1.GetErasureStatusResponse
-	(*ScrubRequest)(nil),             // 19: dwell.v1.ScrubRequest
-	(*ScrubProgress)(nil),            // 20: dwell.v1.ScrubProgress
-	(*GetClusterStatusRequest)(nil),  // 21: dwell.v1.GetClusterStatusRequest
-	(*GetClusterStatusResponse)(nil), // 22: dwell.v1.GetClusterStatusResponse
-	(*ArchiveStatus)(nil),            // 23: dwell.v1.ArchiveStatus
-	(*DegradedNamespace)(nil),        // 24: dwell.v1.DegradedNamespace
-	(*DiskSpace)(nil),                // 25: dwell.v1.DiskSpace
-	(*ClockStatus)(nil),              // 26: dwell.v1.ClockStatus
-	(*NodeClock)(nil),                // 27: dwell.v1.NodeClock
-	(*Member)(nil),                   // 28: dwell.v1.Member
+	(ClusterHealth_Verdict)(0),       // 1: dwell.v1.ClusterHealth.Verdict
+	(ClockStatus_Mode)(0),            // 2: dwell.v1.ClockStatus.Mode
+	(*AddMemberRequest)(nil),         // 3: dwell.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),        // 4: dwell.v1.AddMemberResponse
+	(*RemoveMemberRequest)(nil),      // 5: dwell.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),     // 6: dwell.v1.RemoveMemberResponse
+	(*TransferLeaderRequest)(nil),    // 7: dwell.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),   // 8: dwell.v1.TransferLeaderResponse
+	(*GetStateDigestRequest)(nil),    // 9: dwell.v1.GetStateDigestRequest
+	(*GetStateDigestResponse)(nil),   // 10: dwell.v1.GetStateDigestResponse
+	(*CreateSnapshotRequest)(nil),    // 11: dwell.v1.CreateSnapshotRequest
+	(*CreateSnapshotResponse)(nil),   // 12: dwell.v1.CreateSnapshotResponse
+	(*ListConnectionsRequest)(nil),   // 13: dwell.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil),  // 14: dwell.v1.ListConnectionsResponse
+	(*ClientConnection)(nil),         // 15: dwell.v1.ClientConnection
+	(*RequestErasureRequest)(nil),    // 16: dwell.v1.RequestErasureRequest
+	(*RequestErasureResponse)(nil),   // 17: dwell.v1.RequestErasureResponse
+	(*GetErasureStatusRequest)(nil),  // 18: dwell.v1.GetErasureStatusRequest
+	(*GetErasureStatusResponse)(nil), // 19: dwell.v1.GetErasureStatusResponse
+	(*ScrubRequest)(nil),             // 20: dwell.v1.ScrubRequest
+	(*ScrubProgress)(nil),            // 21: dwell.v1.ScrubProgress
+	(*GetClusterStatusRequest)(nil),  // 22: dwell.v1.GetClusterStatusRequest
+	(*GetClusterStatusResponse)(nil), // 23: dwell.v1.GetClusterStatusResponse
+	(*ArchiveStatus)(nil),            // 24: dwell.v1.ArchiveStatus
+	(*ClusterHealth)(nil),            // 25: dwell.v1.ClusterHealth
+	(*NamespaceAtRisk)(nil),          // 26: dwell.v1.NamespaceAtRisk
+	(*DiskSpace)(nil),                // 27: dwell.v1.DiskSpace
+	(*ClockStatus)(nil),              // 28: dwell.v1.ClockStatus
+	(*NodeClock)(nil),                // 29: dwell.v1.NodeClock
+	(*Member)(nil),                   // 30: dwell.v1.Member
 }
 var file_dwell_v1_cluster_proto_depIdxs = []int32{
-	14, // 0: dwell.v1.ListConnectionsResponse.connections:type_name -> dwell.v1.ClientConnection
+	15, // 0: dwell.v1.ListConnectionsResponse.connections:type_name -> dwell.v1.ClientConnection
 	0,  // 1: dwell.v1.ClientConnection.protocol:type_name -> dwell.v1.ClientProtocol
-	28, // 2: dwell.v1.GetClusterStatusResponse.members:type_name -> dwell.v1.Member
-	26, // 3: dwell.v1.GetClusterStatusResponse.clock:type_name -> dwell.v1.ClockStatus
-	25, // 4: dwell.v1.GetClusterStatusResponse.disk:type_name -> dwell.v1.DiskSpace
-	24, // 5: dwell.v1.GetClusterStatusResponse.degraded_namespaces:type_name -> dwell.v1.DegradedNamespace
-	23, // 6: dwell.v1.GetClusterStatusResponse.archive:type_name -> dwell.v1.ArchiveStatus
-	1,  // 7: dwell.v1.ClockStatus.mode:type_name -> dwell.v1.ClockStatus.Mode
-	27, // 8: dwell.v1.ClockStatus.nodes:type_name -> dwell.v1.NodeClock
-	21, // 9: dwell.v1.Cluster.GetClusterStatus:input_type -> dwell.v1.GetClusterStatusRequest
-	8,  // 10: dwell.v1.Cluster.GetStateDigest:input_type -> dwell.v1.GetStateDigestRequest
-	10, // 11: dwell.v1.Cluster.CreateSnapshot:input_type -> dwell.v1.CreateSnapshotRequest
-	19, // 12: dwell.v1.Cluster.Scrub:input_type -> dwell.v1.ScrubRequest
-	15, // 13: dwell.v1.Cluster.RequestErasure:input_type -> dwell.v1.RequestErasureRequest
-	17, // 14: dwell.v1.Cluster.GetErasureStatus:input_type -> dwell.v1.GetErasureStatusRequest
-	12, // 15: dwell.v1.Cluster.ListConnections:input_type -> dwell.v1.ListConnectionsRequest
-	2,  // 16: dwell.v1.Membership.AddMember:input_type -> dwell.v1.AddMemberRequest
-	4,  // 17: dwell.v1.Membership.RemoveMember:input_type -> dwell.v1.RemoveMemberRequest
-	6,  // 18: dwell.v1.Membership.TransferLeader:input_type -> dwell.v1.TransferLeaderRequest
-	22, // 19: dwell.v1.Cluster.GetClusterStatus:output_type -> dwell.v1.GetClusterStatusResponse
-	9,  // 20: dwell.v1.Cluster.GetStateDigest:output_type -> dwell.v1.GetStateDigestResponse
-	11, // 21: dwell.v1.Cluster.CreateSnapshot:output_type -> dwell.v1.CreateSnapshotResponse
-	20, // 22: dwell.v1.Cluster.Scrub:output_type -> dwell.v1.ScrubProgress
-	16, // 23: dwell.v1.Cluster.RequestErasure:output_type -> dwell.v1.RequestErasureResponse
-	18, // 24: dwell.v1.Cluster.GetErasureStatus:output_type -> dwell.v1.GetErasureStatusResponse
-	13, // 25: dwell.v1.Cluster.ListConnections:output_type -> dwell.v1.ListConnectionsResponse
-	3,  // 26: dwell.v1.Membership.AddMember:output_type -> dwell.v1.AddMemberResponse
-	5,  // 27: dwell.v1.Membership.RemoveMember:output_type -> dwell.v1.RemoveMemberResponse
-	7,  // 28: dwell.v1.Membership.TransferLeader:output_type -> dwell.v1.TransferLeaderResponse
-	19, // [19:29] is the sub-list for method output_type
-	9,  // [9:19] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	30, // 2: dwell.v1.GetClusterStatusResponse.members:type_name -> dwell.v1.Member
+	28, // 3: dwell.v1.GetClusterStatusResponse.clock:type_name -> dwell.v1.ClockStatus
+	27, // 4: dwell.v1.GetClusterStatusResponse.disk:type_name -> dwell.v1.DiskSpace
+	24, // 5: dwell.v1.GetClusterStatusResponse.archive:type_name -> dwell.v1.ArchiveStatus
+	25, // 6: dwell.v1.GetClusterStatusResponse.health:type_name -> dwell.v1.ClusterHealth
+	1,  // 7: dwell.v1.ClusterHealth.verdict:type_name -> dwell.v1.ClusterHealth.Verdict
+	26, // 8: dwell.v1.ClusterHealth.namespaces_at_risk:type_name -> dwell.v1.NamespaceAtRisk
+	2,  // 9: dwell.v1.ClockStatus.mode:type_name -> dwell.v1.ClockStatus.Mode
+	29, // 10: dwell.v1.ClockStatus.nodes:type_name -> dwell.v1.NodeClock
+	22, // 11: dwell.v1.Cluster.GetClusterStatus:input_type -> dwell.v1.GetClusterStatusRequest
+	9,  // 12: dwell.v1.Cluster.GetStateDigest:input_type -> dwell.v1.GetStateDigestRequest
+	11, // 13: dwell.v1.Cluster.CreateSnapshot:input_type -> dwell.v1.CreateSnapshotRequest
+	20, // 14: dwell.v1.Cluster.Scrub:input_type -> dwell.v1.ScrubRequest
+	16, // 15: dwell.v1.Cluster.RequestErasure:input_type -> dwell.v1.RequestErasureRequest
+	18, // 16: dwell.v1.Cluster.GetErasureStatus:input_type -> dwell.v1.GetErasureStatusRequest
+	13, // 17: dwell.v1.Cluster.ListConnections:input_type -> dwell.v1.ListConnectionsRequest
+	3,  // 18: dwell.v1.Membership.AddMember:input_type -> dwell.v1.AddMemberRequest
+	5,  // 19: dwell.v1.Membership.RemoveMember:input_type -> dwell.v1.RemoveMemberRequest
+	7,  // 20: dwell.v1.Membership.TransferLeader:input_type -> dwell.v1.TransferLeaderRequest
+	23, // 21: dwell.v1.Cluster.GetClusterStatus:output_type -> dwell.v1.GetClusterStatusResponse
+	10, // 22: dwell.v1.Cluster.GetStateDigest:output_type -> dwell.v1.GetStateDigestResponse
+	12, // 23: dwell.v1.Cluster.CreateSnapshot:output_type -> dwell.v1.CreateSnapshotResponse
+	21, // 24: dwell.v1.Cluster.Scrub:output_type -> dwell.v1.ScrubProgress
+	17, // 25: dwell.v1.Cluster.RequestErasure:output_type -> dwell.v1.RequestErasureResponse
+	19, // 26: dwell.v1.Cluster.GetErasureStatus:output_type -> dwell.v1.GetErasureStatusResponse
+	14, // 27: dwell.v1.Cluster.ListConnections:output_type -> dwell.v1.ListConnectionsResponse
+	4,  // 28: dwell.v1.Membership.AddMember:output_type -> dwell.v1.AddMemberResponse
+	6,  // 29: dwell.v1.Membership.RemoveMember:output_type -> dwell.v1.RemoveMemberResponse
+	8,  // 30: dwell.v1.Membership.TransferLeader:output_type -> dwell.v1.TransferLeaderResponse
+	21, // [21:31] is the sub-list for method output_type
+	11, // [11:21] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_cluster_proto_init() }
@@ -2233,14 +2435,15 @@ func file_dwell_v1_cluster_proto_init() {
 	file_dwell_v1_cluster_proto_msgTypes[14].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[20].OneofWrappers = []any{}
 	file_dwell_v1_cluster_proto_msgTypes[21].OneofWrappers = []any{}
-	file_dwell_v1_cluster_proto_msgTypes[24].OneofWrappers = []any{}
+	file_dwell_v1_cluster_proto_msgTypes[22].OneofWrappers = []any{}
+	file_dwell_v1_cluster_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_cluster_proto_rawDesc), len(file_dwell_v1_cluster_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   27,
+			NumEnums:      3,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -54,12 +54,14 @@ type NamespacesClient interface {
 	// Creates a namespace and waits until it is ready to serve requests. Also succeeds if the namespace already exists
 	// with the same replica count and zones.
 	//
+	// The caller gets all permissions in a new namespace, unless the caller is a node or uses single sign-on.
+	//
 	// Errors:
 	//
 	// - `ALREADY_EXISTS`: The namespace exists with a different replica count or different zones.
 	// - `FAILED_PRECONDITION`: There are fewer nodes than replicas, a zone has no nodes, or a member's version does not
 	//   support namespaces.
-	// - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
+	// - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces, or 10,000 permissions in namespaces.
 	CreateNamespace(ctx context.Context, in *CreateNamespaceRequest, opts ...grpc.CallOption) (*CreateNamespaceResponse, error)
 	// Creates a paused namespace from a backup or an archive. Users and permissions are not restored.
 	//
@@ -248,12 +250,14 @@ type NamespacesServer interface {
 	// Creates a namespace and waits until it is ready to serve requests. Also succeeds if the namespace already exists
 	// with the same replica count and zones.
 	//
+	// The caller gets all permissions in a new namespace, unless the caller is a node or uses single sign-on.
+	//
 	// Errors:
 	//
 	// - `ALREADY_EXISTS`: The namespace exists with a different replica count or different zones.
 	// - `FAILED_PRECONDITION`: There are fewer nodes than replicas, a zone has no nodes, or a member's version does not
 	//   support namespaces.
-	// - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces.
+	// - `RESOURCE_EXHAUSTED`: The cluster already has 1,000 namespaces, or 10,000 permissions in namespaces.
 	CreateNamespace(context.Context, *CreateNamespaceRequest) (*CreateNamespaceResponse, error)
 	// Creates a paused namespace from a backup or an archive. Users and permissions are not restored.
 	//

@@ -23,19 +23,22 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The status of a queue, from the most to the least urgent.
+// The status of a queue, from the most to the least harmful. The numbers do not follow that order.
 type QueueStatus int32
 
 const (
 	// Never returned.
 	QueueStatus_QUEUE_STATUS_UNSPECIFIED QueueStatus = 0
-	// A message has been ready for at least 10 seconds, and the queue is not meant to store it.
-	QueueStatus_QUEUE_STATUS_LATE QueueStatus = 1
-	// The queue has failed or retained messages, or at least 10% of the attempts in about the last 5 minutes failed.
+	// A due message has not succeeded within `stalled_after_ms`, or its next attempt is later than that. A pause, or a
+	// backlog that drains at its rate limit, does not count.
+	QueueStatus_QUEUE_STATUS_STALLED QueueStatus = 6
+	// The queue has given up on messages, many of its attempts fail, or its push or a schedule has stopped.
 	QueueStatus_QUEUE_STATUS_FAILING QueueStatus = 2
+	// A message has been ready for at least 10 seconds, and the queue is neither paused nor meant to store it.
+	QueueStatus_QUEUE_STATUS_LATE QueueStatus = 1
 	// The queue or its namespace is paused.
 	QueueStatus_QUEUE_STATUS_PAUSED QueueStatus = 3
-	// Messages are ready, but not late.
+	// Messages are ready but not late, or they are scheduled and the queue has no workers.
 	QueueStatus_QUEUE_STATUS_WAITING QueueStatus = 4
 	// No message is waiting, except to expire in a delay queue.
 	QueueStatus_QUEUE_STATUS_HEALTHY QueueStatus = 5
@@ -45,16 +48,18 @@ const (
 var (
 	QueueStatus_name = map[int32]string{
 		0: "QUEUE_STATUS_UNSPECIFIED",
-		1: "QUEUE_STATUS_LATE",
+		6: "QUEUE_STATUS_STALLED",
 		2: "QUEUE_STATUS_FAILING",
+		1: "QUEUE_STATUS_LATE",
 		3: "QUEUE_STATUS_PAUSED",
 		4: "QUEUE_STATUS_WAITING",
 		5: "QUEUE_STATUS_HEALTHY",
 	}
 	QueueStatus_value = map[string]int32{
 		"QUEUE_STATUS_UNSPECIFIED": 0,
-		"QUEUE_STATUS_LATE":        1,
+		"QUEUE_STATUS_STALLED":     6,
 		"QUEUE_STATUS_FAILING":     2,
+		"QUEUE_STATUS_LATE":        1,
 		"QUEUE_STATUS_PAUSED":      3,
 		"QUEUE_STATUS_WAITING":     4,
 		"QUEUE_STATUS_HEALTHY":     5,
@@ -88,11 +93,11 @@ func (QueueStatus) EnumDescriptor() ([]byte, []int) {
 	return file_dwell_v1_queue_health_proto_rawDescGZIP(), []int{0}
 }
 
-// The reason that a message is waiting.
+// The reason that a queue's work is not done.
 type WaitCause int32
 
 const (
-	// No message is waiting.
+	// There is nothing to report.
 	WaitCause_WAIT_CAUSE_UNSPECIFIED WaitCause = 0
 	// No consumer is connected, and no client is receiving messages.
 	WaitCause_WAIT_CAUSE_NO_CONSUMERS WaitCause = 1
@@ -113,7 +118,7 @@ const (
 	WaitCause_WAIT_CAUSE_EARLIER_VERSION WaitCause = 8
 	// A delayed exchange cannot route its due messages, because disk space is critically low.
 	WaitCause_WAIT_CAUSE_LOW_DISK WaitCause = 9
-	// The queue has no consumers, and stores the dead letters of other queues. This is never late.
+	// The queue has no consumers, and stores the dead letters of other queues. It is failing, and never late.
 	WaitCause_WAIT_CAUSE_DEAD_LETTERS WaitCause = 10
 	// The queue is a delay queue: an AMQP queue that has never had workers, and dead-letters its messages when they
 	// expire. This is healthy.
@@ -125,6 +130,20 @@ const (
 	WaitCause_WAIT_CAUSE_PUSH_STOPPED WaitCause = 13
 	// The queue's push requests do not finish fast enough.
 	WaitCause_WAIT_CAUSE_SLOW_ENDPOINT WaitCause = 14
+	// A message is still leased after `stalled_after_ms`, for example because its handler hangs.
+	WaitCause_WAIT_CAUSE_STILL_RUNNING WaitCause = 15
+	// A message has failed, and its next attempt is later than `stalled_after_ms` allows.
+	WaitCause_WAIT_CAUSE_RETRIES WaitCause = 16
+	// The queue keeps messages that were rejected or ran out of attempts.
+	WaitCause_WAIT_CAUSE_FAILED_MESSAGES WaitCause = 17
+	// The queue retains messages that it cannot route.
+	WaitCause_WAIT_CAUSE_RETAINED_MESSAGES WaitCause = 18
+	// The queue has dropped or dead-lettered a message. This lasts for an hour, and until another message has succeeded.
+	WaitCause_WAIT_CAUSE_ABANDONED_MESSAGES WaitCause = 19
+	// A schedule that publishes to the queue is suspended.
+	WaitCause_WAIT_CAUSE_SCHEDULE_SUSPENDED WaitCause = 20
+	// At least 10% of the attempts in about the last 5 minutes failed.
+	WaitCause_WAIT_CAUSE_FAILED_ATTEMPTS WaitCause = 21
 )
 
 // Enum value maps for WaitCause.
@@ -145,23 +164,37 @@ var (
 		12: "WAIT_CAUSE_NAMESPACE_PAUSED",
 		13: "WAIT_CAUSE_PUSH_STOPPED",
 		14: "WAIT_CAUSE_SLOW_ENDPOINT",
+		15: "WAIT_CAUSE_STILL_RUNNING",
+		16: "WAIT_CAUSE_RETRIES",
+		17: "WAIT_CAUSE_FAILED_MESSAGES",
+		18: "WAIT_CAUSE_RETAINED_MESSAGES",
+		19: "WAIT_CAUSE_ABANDONED_MESSAGES",
+		20: "WAIT_CAUSE_SCHEDULE_SUSPENDED",
+		21: "WAIT_CAUSE_FAILED_ATTEMPTS",
 	}
 	WaitCause_value = map[string]int32{
-		"WAIT_CAUSE_UNSPECIFIED":       0,
-		"WAIT_CAUSE_NO_CONSUMERS":      1,
-		"WAIT_CAUSE_PAUSED":            2,
-		"WAIT_CAUSE_CONCURRENCY_LIMIT": 3,
-		"WAIT_CAUSE_RATE_LIMIT":        4,
-		"WAIT_CAUSE_BLOCKED_GROUP":     5,
-		"WAIT_CAUSE_SLOW_HANDLERS":     6,
-		"WAIT_CAUSE_SUSPECT":           7,
-		"WAIT_CAUSE_EARLIER_VERSION":   8,
-		"WAIT_CAUSE_LOW_DISK":          9,
-		"WAIT_CAUSE_DEAD_LETTERS":      10,
-		"WAIT_CAUSE_AWAITING_EXPIRY":   11,
-		"WAIT_CAUSE_NAMESPACE_PAUSED":  12,
-		"WAIT_CAUSE_PUSH_STOPPED":      13,
-		"WAIT_CAUSE_SLOW_ENDPOINT":     14,
+		"WAIT_CAUSE_UNSPECIFIED":        0,
+		"WAIT_CAUSE_NO_CONSUMERS":       1,
+		"WAIT_CAUSE_PAUSED":             2,
+		"WAIT_CAUSE_CONCURRENCY_LIMIT":  3,
+		"WAIT_CAUSE_RATE_LIMIT":         4,
+		"WAIT_CAUSE_BLOCKED_GROUP":      5,
+		"WAIT_CAUSE_SLOW_HANDLERS":      6,
+		"WAIT_CAUSE_SUSPECT":            7,
+		"WAIT_CAUSE_EARLIER_VERSION":    8,
+		"WAIT_CAUSE_LOW_DISK":           9,
+		"WAIT_CAUSE_DEAD_LETTERS":       10,
+		"WAIT_CAUSE_AWAITING_EXPIRY":    11,
+		"WAIT_CAUSE_NAMESPACE_PAUSED":   12,
+		"WAIT_CAUSE_PUSH_STOPPED":       13,
+		"WAIT_CAUSE_SLOW_ENDPOINT":      14,
+		"WAIT_CAUSE_STILL_RUNNING":      15,
+		"WAIT_CAUSE_RETRIES":            16,
+		"WAIT_CAUSE_FAILED_MESSAGES":    17,
+		"WAIT_CAUSE_RETAINED_MESSAGES":  18,
+		"WAIT_CAUSE_ABANDONED_MESSAGES": 19,
+		"WAIT_CAUSE_SCHEDULE_SUSPENDED": 20,
+		"WAIT_CAUSE_FAILED_ATTEMPTS":    21,
 	}
 )
 
@@ -260,14 +293,14 @@ func (ConsumerState) EnumDescriptor() ([]byte, []int) {
 // The server's assessment of a queue.
 type QueueHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The most urgent status that applies.
+	// The most harmful status that applies.
 	Status QueueStatus `protobuf:"varint,1,opt,name=status,proto3,enum=dwell.v1.QueueStatus" json:"status,omitempty"`
-	// The reason that the oldest ready message has not been delivered. Unspecified if no message is waiting.
+	// The main reason for the status. Unspecified if there is nothing to report.
 	Cause WaitCause `protobuf:"varint,2,opt,name=cause,proto3,enum=dwell.v1.WaitCause" json:"cause,omitempty"`
 	// The status, its cause and the remedy, in sentences. The wording can change, so do not parse it. It names a group
 	// only if the user may browse the queue.
 	Explanation string `protobuf:"bytes,3,opt,name=explanation,proto3" json:"explanation,omitempty"`
-	// With `WAIT_CAUSE_BLOCKED_GROUP`, the sequence number of the message that the group waits for. Otherwise 0.
+	// If the oldest ready message's group is blocked, the sequence number of the message that it waits for. Otherwise 0.
 	BlockingSequence uint64 `protobuf:"varint,4,opt,name=blocking_sequence,json=blockingSequence,proto3" json:"blocking_sequence,omitempty"`
 	// The number of delivery attempts that ended in about the last 5 minutes.
 	RecentAttempts uint64 `protobuf:"varint,5,opt,name=recent_attempts,json=recentAttempts,proto3" json:"recent_attempts,omitempty"`
@@ -1037,14 +1070,15 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\n" +
 	"DelayQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xa9\x01\n" +
+	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xc3\x01\n" +
 	"\vQueueStatus\x12\x1c\n" +
-	"\x18QUEUE_STATUS_UNSPECIFIED\x10\x00\x12\x15\n" +
-	"\x11QUEUE_STATUS_LATE\x10\x01\x12\x18\n" +
-	"\x14QUEUE_STATUS_FAILING\x10\x02\x12\x17\n" +
+	"\x18QUEUE_STATUS_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14QUEUE_STATUS_STALLED\x10\x06\x12\x18\n" +
+	"\x14QUEUE_STATUS_FAILING\x10\x02\x12\x15\n" +
+	"\x11QUEUE_STATUS_LATE\x10\x01\x12\x17\n" +
 	"\x13QUEUE_STATUS_PAUSED\x10\x03\x12\x18\n" +
 	"\x14QUEUE_STATUS_WAITING\x10\x04\x12\x18\n" +
-	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\xbe\x03\n" +
+	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\x9c\x05\n" +
 	"\tWaitCause\x12\x1a\n" +
 	"\x16WAIT_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17WAIT_CAUSE_NO_CONSUMERS\x10\x01\x12\x15\n" +
@@ -1061,7 +1095,14 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x1aWAIT_CAUSE_AWAITING_EXPIRY\x10\v\x12\x1f\n" +
 	"\x1bWAIT_CAUSE_NAMESPACE_PAUSED\x10\f\x12\x1b\n" +
 	"\x17WAIT_CAUSE_PUSH_STOPPED\x10\r\x12\x1c\n" +
-	"\x18WAIT_CAUSE_SLOW_ENDPOINT\x10\x0e*\xc1\x01\n" +
+	"\x18WAIT_CAUSE_SLOW_ENDPOINT\x10\x0e\x12\x1c\n" +
+	"\x18WAIT_CAUSE_STILL_RUNNING\x10\x0f\x12\x16\n" +
+	"\x12WAIT_CAUSE_RETRIES\x10\x10\x12\x1e\n" +
+	"\x1aWAIT_CAUSE_FAILED_MESSAGES\x10\x11\x12 \n" +
+	"\x1cWAIT_CAUSE_RETAINED_MESSAGES\x10\x12\x12!\n" +
+	"\x1dWAIT_CAUSE_ABANDONED_MESSAGES\x10\x13\x12!\n" +
+	"\x1dWAIT_CAUSE_SCHEDULE_SUSPENDED\x10\x14\x12\x1e\n" +
+	"\x1aWAIT_CAUSE_FAILED_ATTEMPTS\x10\x15*\xc1\x01\n" +
 	"\rConsumerState\x12\x1e\n" +
 	"\x1aCONSUMER_STATE_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSUMER_STATE_AVAILABLE\x10\x01\x12\x17\n" +

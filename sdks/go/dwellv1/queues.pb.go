@@ -513,9 +513,14 @@ type QueueSettings struct {
 	Failed *FailedSettings `protobuf:"bytes,30,opt,name=failed,proto3" json:"failed,omitempty"`
 	// If set, the cluster posts each ready message to a URL. Setting, changing or removing it requires read permission on
 	// the queue. Cannot be combined with `auto_delete`.
-	Push          *PushSettings `protobuf:"bytes,31,opt,name=push,proto3" json:"push,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Push *PushSettings `protobuf:"bytes,31,opt,name=push,proto3" json:"push,omitempty"`
+	// The time within which a due message must succeed, or the queue is reported as stalled. Defaults to 15 minutes.
+	//
+	// From 100 ms to 10 years. It covers waiting, running and retries, but not the wait for a rate limit. It affects only
+	// the queue's status, and never delivery.
+	StalledAfterMs int64 `protobuf:"varint,32,opt,name=stalled_after_ms,json=stalledAfterMs,proto3" json:"stalled_after_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -756,6 +761,13 @@ func (x *QueueSettings) GetPush() *PushSettings {
 		return x.Push
 	}
 	return nil
+}
+
+func (x *QueueSettings) GetStalledAfterMs() int64 {
+	if x != nil {
+		return x.StalledAfterMs
+	}
+	return 0
 }
 
 // The delivery of a queue's messages as HTTP requests. A 2xx response acknowledges the message, and any other result is
@@ -2259,8 +2271,8 @@ type ListQueuesRequest struct {
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// If set, only names that contain this text are returned.
 	NameContains string `protobuf:"bytes,5,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
-	// If true, late queues come first, then failing and paused ones, each ordered by name. A queue whose status changes
-	// between two pages can be missed or repeated.
+	// If true, stalled queues come first, then failing, late and paused ones, each ordered by name. A queue whose status
+	// changes between two pages can be missed or repeated.
 	UnhealthyFirst bool `protobuf:"varint,6,opt,name=unhealthy_first,json=unhealthyFirst,proto3" json:"unhealthy_first,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -2492,7 +2504,7 @@ var File_dwell_v1_queues_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\x1a\x1bdwell/v1/queue_health.proto\"\xab\n" +
+	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\x1a\x1bdwell/v1/queue_health.proto\"\xd5\n" +
 	"\n" +
 	"\rQueueSettings\x12(\n" +
 	"\x10lease_timeout_ms\x18\x01 \x01(\x03R\x0eleaseTimeoutMs\x12(\n" +
@@ -2529,7 +2541,8 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"roundRobin\x123\n" +
 	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistory\x120\n" +
 	"\x06failed\x18\x1e \x01(\v2\x18.dwell.v1.FailedSettingsR\x06failed\x12*\n" +
-	"\x04push\x18\x1f \x01(\v2\x16.dwell.v1.PushSettingsR\x04pushB\x0f\n" +
+	"\x04push\x18\x1f \x01(\v2\x16.dwell.v1.PushSettingsR\x04push\x12(\n" +
+	"\x10stalled_after_ms\x18  \x01(\x03R\x0estalledAfterMsB\x0f\n" +
 	"\r_priority_maxJ\x04\b\x02\x10\x03\"\xed\x03\n" +
 	"\fPushSettings\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12 \n" +
