@@ -27,7 +27,10 @@ pub enum MembershipError {
         waited: Duration,
     },
     /// Too few voters are responding for the group to commit entries.
-    #[error("no quorum: the voters are {voters:?}, but only {answering:?} responded; nothing was changed")]
+    #[error(
+        "no quorum: the voters are {voters:?}, but only {answering:?} responded with an up-to-date log; \
+         nothing was changed"
+    )]
     NoQuorum {
         /// The current or proposed voters.
         voters: Vec<NodeId>,

@@ -84,7 +84,7 @@ pub(crate) struct Members {
     is_joint: bool,
     is_committed: bool,
     membership_index: u64,
-    last_index: u64,
+    pub(super) last_index: u64,
     lag_max: u64,
     /// The peers that have responded recently.
     answering: BTreeSet<NodeId>,
@@ -108,6 +108,12 @@ impl Members {
 
     pub(super) fn matched(&self, node_id: NodeId) -> u64 {
         self.matched.get(&node_id).copied().unwrap_or(0)
+    }
+
+    /// Returns whether a member responds and has stored the entry at `index`. Responding alone is not enough to commit
+    /// entries, because a member whose disk hangs still answers heartbeats.
+    pub(super) fn has_stored(&self, node_id: NodeId, index: u64) -> bool {
+        node_id == self.own_id || (self.answers(node_id) && self.matched(node_id) >= index)
     }
 
     pub(super) fn is_caught_up(&self, node_id: NodeId) -> bool {
@@ -189,6 +195,13 @@ mod tests {
         assert!(begun.is_caught_up(4));
         assert!(!Members { matched: [].into(), last_index: 3, ..begun }.is_caught_up(4));
         assert!(members().knows_membership(3) && !members().knows_membership(2));
+    }
+
+    #[test]
+    fn a_member_that_responds_has_not_necessarily_stored_the_log() {
+        assert!(members().answers(2) && !members().has_stored(2, 95));
+        assert!(members().has_stored(3, 95));
+        assert!(!Members { answering: [].into(), ..members() }.has_stored(3, 95));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Membership changes: adding, promoting and removing members.
 //!
 //! Each operation is idempotent and continues from the group's current state, so retrying an interrupted operation
-//! completes it. Voter changes use joint consensus, which ensures that two disjoint majorities never exist.
+//! completes it. openraft ensures that two disjoint majorities never exist, by joint consensus where necessary.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl MembershipChanges {
                 self.await_quorum(&members.voters).await?;
                 return self.change(ChangeMembers::SetNodes([(node_id, address)].into())).await.map(|()| true);
             }
-            // openraft keeps replicating to a member's original address, so remove the node and add it again. The node
+            // Remove the node and add it again, so that it votes only once it has caught up at the new address. It
             // was already unreachable at its old address, so the group does not lose a working voter.
             tracing::info!(node_id, peer = %address.peer, client = %address.client, "member address changed");
             self.remove_member(node_id).await?;
@@ -102,7 +102,7 @@ impl MembershipChanges {
             if remaining.is_empty() {
                 return Err(MembershipError::LastVoter(node_id));
             }
-            // Joint consensus requires a majority of the old voters and a majority of the new voters.
+            // The change needs a majority of the old voters and a majority of the new voters.
             self.await_quorum(&members.voters).await?;
             self.await_quorum(&remaining).await?;
             if node_id == self.node_id {
@@ -139,10 +139,13 @@ impl MembershipChanges {
         }
     }
 
-    /// Waits until a majority of `voters` responds. Without that majority, the group could no longer commit entries.
+    /// Waits until a majority of `voters` responds and has stored the current log. Without that majority, the group
+    /// could no longer commit entries.
     async fn await_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), MembershipError> {
         let is_majority = |answering: usize| answering * 2 > voters.len();
-        let answer = |members: &Members| voters.iter().copied().filter(|voter| members.answers(*voter)).collect();
+        let last_index = self.view.current()?.last_index;
+        let answer =
+            |members: &Members| voters.iter().copied().filter(|voter| members.has_stored(*voter, last_index)).collect();
         let mut answering: Vec<NodeId> = Vec::new();
         let found = self.until(RESPONSE_TIMEOUT, |members| {
             answering = answer(members);

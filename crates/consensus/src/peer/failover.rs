@@ -133,8 +133,7 @@ impl Failover {
         let metrics = self.raft.server_metrics().borrow_watched().clone();
         let vote = metrics.vote;
         let leader = vote.leader_id.node_id;
-        // Use `metrics()`, because openraft's `server_metrics()` does not report a shutdown.
-        let has_stopped = self.raft.metrics().borrow_watched().state == ServerState::Shutdown;
+        let has_stopped = metrics.state == ServerState::Shutdown;
         // A recovering node must not become the leader.
         if has_stopped || !vote.committed || leader == self.node || self.gate.is_recovering() {
             return None;

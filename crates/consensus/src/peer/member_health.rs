@@ -6,7 +6,6 @@ use dwell_proto::peer as wire;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use super::announcements::{self, Announcements, fetch_announcement};
 use super::network::PeerNetwork;
@@ -29,8 +28,6 @@ pub struct MemberHealth {
     timers: RaftTimers,
     announcements: Announcements,
     reports: Reports,
-    /// The replica's start time, recorded after Raft loaded its stored vote.
-    started: Instant,
 }
 
 impl MemberHealth {
@@ -42,7 +39,7 @@ impl MemberHealth {
         announcements: Announcements,
         reports: Reports,
     ) -> Self {
-        Self { started: Instant::now(), raft, network, leadership, timers, announcements, reports }
+        Self { raft, network, leadership, timers, announcements, reports }
     }
 
     /// Returns whether a member has announced that it is short of disk space or memory.
@@ -119,11 +116,9 @@ impl MemberHealth {
         if self.leadership.borrow().leader.is_none() {
             return false;
         }
-        // Loading the stored vote at startup does not count as contact with a leader.
-        let max_wait = max_wait.min(self.started.elapsed());
-        let heard = with_raft_state(&self.raft, |state| state.vote_last_modified());
+        let heard = with_raft_state(&self.raft, |state| state.last_leader_contact());
         match tokio::time::timeout(RESPONSE_TIMEOUT, heard).await {
-            Ok(Ok(Some(heard))) => heard.elapsed() < max_wait,
+            Ok(Ok(heard)) => heard.is_some_and(|heard| heard.elapsed() < max_wait),
             _ => true,
         }
     }

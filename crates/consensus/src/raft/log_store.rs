@@ -70,6 +70,8 @@ struct Shared {
     /// Whether the log appears empty because [`LogStore::start_empty`] was called. While this is set, the old entries
     /// remain on disk and only votes are written.
     is_detached: bool,
+    /// See [`LogStore::applied_index`].
+    applied_index: u64,
 }
 
 impl LogStore {
@@ -90,6 +92,7 @@ impl LogStore {
             purged,
             last,
             is_detached: false,
+            applied_index: 0,
         };
         Ok(Self { log, group, shared: Arc::new(Mutex::new(shared)) })
     }
@@ -107,6 +110,17 @@ impl LogStore {
 
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.shared.lock().purged
+    }
+
+    /// Returns the last entry that the state machine has applied from this log since it was opened, or 0.
+    ///
+    /// With a backlog, this is more current than Raft's metrics, which advance by up to 1,024 entries at a time.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.shared.lock().applied_index
+    }
+
+    pub(super) fn record_applied(&self, index: u64) {
+        self.shared.lock().applied_index = index;
     }
 
     pub(crate) fn last_log_id(&self) -> Option<LogId> {

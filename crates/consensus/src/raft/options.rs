@@ -88,9 +88,8 @@ pub fn raft_config(options: &RaftOptions) -> Result<Config, ConfigError> {
         // the entries that it acknowledged earlier, that node does not vote until it has caught up. See
         // [`crate::replica::recovery`].
         allow_log_reversion: Some(true),
-        // Require a restarted leader to win a new election. The state machine has no write-ahead log of its own, so it
-        // may be missing writes that were confirmed before the restart. Without an election, the leader would not know
-        // that it must reapply those writes before serving requests.
+        // Keep a restarted leader from campaigning at once. That election would skip both the pre-vote and the recovery
+        // gate.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_log_entries),
         // See `super::purges`.

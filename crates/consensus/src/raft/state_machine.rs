@@ -383,6 +383,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 ..=INLINE_BYTES_MAX if !may_block => self.execute_measured(chunk)?,
                 _ => blocking::in_place(|| self.execute_measured(chunk))?,
             };
+            if let Some(log) = &self.log {
+                log.record_applied(self.applied_index());
+            }
             self.metrics.unwritten_bytes.set(i64::try_from(self.store.unwritten_bytes()).unwrap_or(i64::MAX));
             if let Some(begun) = self.begin_digest() {
                 // Ignore the error. A failed digest is reported to the callers that requested it.

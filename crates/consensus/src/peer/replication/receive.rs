@@ -25,6 +25,7 @@ pub(crate) fn append(
 ) -> impl Stream<Item = Result<wire::AppendResponse, Status>> + Send + 'static {
     let refusal = Arc::new(Mutex::new(None));
     let raft = group.raft.clone();
+    let log = group.log.clone();
     let incoming =
         Incoming { watch: DisconnectGuard { group, from, ended: false }, messages, refusal: refusal.clone() };
     let requests = stream::unfold(incoming, next_request);
@@ -33,7 +34,7 @@ pub(crate) fn append(
     let answers: BoxStream<'static, _> = raft.stream_append(requests).boxed();
     let progress = Progress::new(raft.clone());
     let answers = answers.map(move |answer| {
-        let applied_index = progress.last_applied().map_or(0, |applied| applied.index);
+        let applied_index = progress.last_applied().map_or(0, |applied| applied.index).max(log.applied_index());
         Ok(append_result_to_wire(answer.map_err(stopped)?, applied_index))
     });
     // If a request was rejected, send the error after the last response. The request stream has finished by then, so

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,8 +13,8 @@ use openraft::base::BoxStream;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, oneshot};
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status, Streaming};
 
 use super::coalesce;
@@ -41,16 +40,6 @@ const _: () = assert!((NAMESPACES_MAX as u32 + 1) * REQUESTS_IN_FLIGHT_MAX <= CO
 /// for a slow follower. A follower that keeps up never reaches the limit.
 const KIB_IN_FLIGHT_MAX: u32 = 16 * 1024;
 
-/// How long a request may go unanswered before the stream stops taking new requests from openraft.
-///
-/// When openraft receives a response, it also treats any later empty requests as acknowledged. It then renews the
-/// leader lease based on when those requests were sent. After a process pause, an old response could therefore extend
-/// the lease too far.
-///
-/// This limit keeps the excess well below the election timeout. That is safe, because followers wait for the lease
-/// duration plus an election timeout before they start an election.
-const OVERDUE: Duration = Duration::from_millis(100);
-
 /// The delay before resending entries for which the follower had no disk space.
 const NO_SPACE_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -68,15 +57,14 @@ pub(crate) async fn stream_append<'s, S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    // Back off here. openraft applies its own backoff only when a request is polled, which never happens if the stream
-    // fails to open.
+    // openraft's own backoff does not cover heartbeats.
     client.retry.wait().await;
     let window = Arc::new(AppendWindow::new());
     let link = client.link()?.clone();
     // The connection owns the requests, and keeps them after openraft has abandoned the responses. They must end then,
-    // because `input` shares its state with the next stream, and can hold the lock that openraft needs to open it.
+    // because `input` can hold the lock that openraft needs to open the next stream.
     let (_awaited, abandoned) = oneshot::channel();
-    let parts = requests(input, client, window.clone(), link.clone()).take_until(abandoned);
+    let parts = requests(read_ahead(input, abandoned), client, window.clone(), link.clone());
     let opened = open(&link, client.route(), parts).await;
     client.retry.record(opened.is_ok());
     match opened {
@@ -113,7 +101,7 @@ where
     let (leader_last_index, follower) = (client.progress.last_index(), client.route.to_node_id);
     // Once per stream is enough, because a follower can lose entries only by restarting.
     let mut progress = Some(client.progress.clone());
-    let input = until_purged(unless_overdue(input, window.clone()), client.progress.clone());
+    let input = until_purged(input, client.progress.clone());
     coalesce::coalesce(input).filter_map(move |request| {
         let acknowledged = progress.take().and_then(|progress| progress.acknowledged(follower, request.vote));
         let acknowledged = acknowledged.as_ref().map(log_id_to_wire);
@@ -128,13 +116,24 @@ where
     })
 }
 
-/// Pauses `input` while a response from the follower is overdue. The check runs on every poll, because a response can
-/// become overdue while the stream is waiting for its next item.
-fn unless_overdue<S: Stream + Unpin>(mut input: S, window: Arc<AppendWindow>) -> impl Stream<Item = S::Item> {
-    stream::poll_fn(move |context| {
-        ready!(window.poll_none_overdue(context));
-        input.poll_next_unpin(context)
-    })
+/// Polls `input` on a task of its own until it ends or `abandoned` resolves, one item ahead of the returned stream.
+///
+/// openraft holds a lock while it reads the entries of a request, and its core can wait for that lock. A read must
+/// therefore finish even if the follower has stopped taking requests.
+fn read_ahead<S>(input: S, abandoned: oneshot::Receiver<()>) -> ReceiverStream<S::Item>
+where
+    S: Stream<Item: Send> + Send + Unpin + 'static,
+{
+    let (sender, receiver) = mpsc::channel(1);
+    let mut input = input.take_until(abandoned);
+
+    tokio::spawn(async move {
+        while let Ok(permit) = sender.reserve().await {
+            let Some(item) = input.next().await else { return };
+            permit.send(item);
+        }
+    });
+    ReceiverStream::new(receiver)
 }
 
 /// Ends `input` after an empty request that is followed in the log by a purged entry.
@@ -194,19 +193,11 @@ async fn next_answer(state: Option<Answers<'_>>) -> Option<(AppendAnswer, Option
     }
 }
 
-/// A flow control window that limits in-flight requests by count, size and age.
+/// A flow control window that limits in-flight requests by count and size.
 struct AppendWindow {
     capacity: Semaphore,
-    taken: Mutex<InFlight>,
-}
-
-#[derive(Default)]
-struct InFlight {
-    /// The in-flight requests, oldest first. Each element records how much of the send window a request uses and when
-    /// the request was sent.
-    requests: VecDeque<(u32, Instant)>,
-    /// The waker of the sending task, if sending is paused because a response is overdue.
-    waiting: Option<Waker>,
+    /// How much of the capacity each in-flight request uses, oldest first.
+    taken: Mutex<VecDeque<u32>>,
 }
 
 impl AppendWindow {
@@ -221,7 +212,7 @@ impl AppendWindow {
         match self.capacity.acquire_many(cost).await {
             Ok(permit) => {
                 permit.forget();
-                self.taken.lock().requests.push_back((cost, Instant::now()));
+                self.taken.lock().push_back(cost);
                 true
             }
             Err(_) => false,
@@ -231,23 +222,9 @@ impl AppendWindow {
     /// Removes the oldest request from the send window. Responses arrive in request order, so the oldest request always
     /// completes first.
     fn leave(&self) {
-        let mut taken = self.taken.lock();
-        if let Some((cost, _)) = taken.requests.pop_front() {
+        if let Some(cost) = self.taken.lock().pop_front() {
             self.capacity.add_permits(cost as usize);
-            if let Some(waiting) = taken.waiting.take() {
-                waiting.wake();
-            }
         }
-    }
-
-    /// Returns `Poll::Pending` if any request has been waiting for a response for longer than [`OVERDUE`].
-    fn poll_none_overdue(&self, context: &mut Context<'_>) -> Poll<()> {
-        let mut taken = self.taken.lock();
-        if taken.requests.front().is_none_or(|(_, sent)| sent.elapsed() < OVERDUE) {
-            return Poll::Ready(());
-        }
-        taken.waiting = Some(context.waker().clone());
-        Poll::Pending
     }
 }
 
@@ -264,22 +241,28 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn no_request_is_sent_while_a_response_is_overdue() {
-        let window = Arc::new(AppendWindow::new());
-        let mut requests = unless_overdue(stream::iter(1..), window.clone());
-        for request in 1..=2 {
-            assert_eq!(requests.next().now_or_never(), Some(Some(request)));
-            window.enter(0).await;
-        }
-        tokio::time::advance(OVERDUE).await;
-        let third = tokio::spawn(async move { requests.next().await });
-        for _ in 0..2 {
-            tokio::time::sleep(OVERDUE).await;
-            assert!(!third.is_finished());
-            window.leave();
-        }
-        assert_eq!(third.await.unwrap(), Some(3));
+    #[tokio::test]
+    async fn a_read_finishes_although_no_request_is_taken() {
+        let (finish, finishing) = oneshot::channel();
+        let (finished, has_finished) = oneshot::channel();
+        let read = async move {
+            finishing.await.unwrap();
+            finished.send(()).unwrap();
+        };
+        let (_awaited, abandoned) = oneshot::channel();
+        let mut requests = read_ahead(stream::once(read).boxed(), abandoned);
+        assert_eq!(requests.next().now_or_never(), None);
+
+        finish.send(()).unwrap();
+        has_finished.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn abandoned_requests_end() {
+        let (awaited, abandoned) = oneshot::channel();
+        let mut requests = read_ahead(stream::pending::<()>(), abandoned);
+        drop(awaited);
+        assert_eq!(requests.next().await, None);
     }
 
     #[test]
