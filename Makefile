@@ -52,12 +52,14 @@ test-cluster: setup setup-bullmq setup-deployment setup-faults setup-nextest set
 CLIENT_TOOLS = sdks sdk-go sdk-typescript console chromium http-test java chart alerts
 # The longest come first.
 CLIENT_SUITES = sdks console http amqp java deploy
+# To `filter`, % matches every suite.
+CHANGED_SUITES = $(filter $(patsubst all,%,$(shell tools/changed-suites || echo all)),$(CLIENT_SUITES))
 
 # The suites often wait, so they overlap. Installers cannot, so they run first. The server is a copy, which cargo cannot replace.
-test-clients: server ## test the SDKs, the HTTP API, the console, RabbitMQ clients and deploy/; installs their toolchains
+test-clients: server ## test the SDKs, the HTTP API, the console, RabbitMQ clients and deploy/; installs their toolchains: CI_BASE
 	tools/setup $(CLIENT_TOOLS)
 	install -D $(SERVER) $(TARGET)/clients/dwell
-	$(MAKE) --jobs=3 --keep-going --output-sync=recurse $(CLIENT_SUITES:%=suite-%) DWELL=$(TARGET)/clients/dwell
+	$(MAKE) --jobs=3 --keep-going --output-sync=recurse $(or $(CHANGED_SUITES:%=suite-%),no-suites) DWELL=$(TARGET)/clients/dwell
 
 SUITE_sdks = -C sdks test
 SUITE_console = -C console test
@@ -69,6 +71,9 @@ SUITE_deploy = -C deploy test
 # Without MAKEFLAGS, a suite's own steps stay in order.
 suite-%:
 	MAKEFLAGS= $(MAKE) $(SUITE_$*)
+
+no-suites:
+	@echo "No change since $(CI_BASE) affects a client suite."
 
 ## Change
 
