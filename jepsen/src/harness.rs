@@ -5,7 +5,6 @@ pub use self::node_id::NodeId;
 mod fault;
 mod node_id;
 mod amqp;
-mod clock;
 mod cluster;
 mod command;
 mod disk;

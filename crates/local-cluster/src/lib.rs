@@ -2,6 +2,9 @@
 //!
 //! The modules are declared in layer order: configuration and probes, then [`LocalNode`], then [`LocalCluster`].
 //!
+//! [`FakeClock`] is here because the fault-injection harness needs it too. The simulation links that harness and has
+//! its own global allocator, so the harness cannot use `dwell-test-support`, which installs another.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), dwell_local_cluster::LocalClusterError> {
 //! use std::time::Duration;
@@ -24,11 +27,13 @@ mod options;
 mod manifest;
 mod log_tail;
 mod probe;
+mod fake_clock;
 mod node;
 mod cluster;
 
 pub use cluster::LocalCluster;
 pub use error::LocalClusterError;
+pub use fake_clock::FakeClock;
 pub use node::LocalNode;
 pub use options::{FirstPort, LocalClusterOptions};
 pub use ports::{NodePorts, free_ports};

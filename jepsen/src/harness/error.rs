@@ -49,6 +49,9 @@ pub enum HarnessError {
     /// The client library returned an error.
     #[error("the client failed: {0}")]
     Client(#[from] dwell_client::Error),
+    /// A node's clock could not be set.
+    #[error(transparent)]
+    Local(#[from] dwell_local_cluster::LocalClusterError),
     /// A node does not exist or is not in the required state.
     #[error("node {node} {problem}")]
     Node {

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use dwell_local_cluster::FakeClock;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::node_id::NodeId;
-use crate::harness::clock::Clock;
 use crate::harness::disk::Disk;
 use crate::harness::error::{HarnessError, file_error, system_error};
 use crate::harness::events::{EventKind, Events};
@@ -51,7 +51,7 @@ pub(crate) struct Node {
     directory: PathBuf,
     thread: NamespaceThread,
     state: Mutex<State>,
-    pub(crate) clock: Clock,
+    pub(crate) clock: FakeClock,
     pub(crate) disk: Option<Mutex<Disk>>,
 }
 
@@ -98,7 +98,7 @@ impl Node {
             address,
             thread: NamespaceThread::start(namespace)?,
             state: Mutex::new(state),
-            clock: Clock::new(clock_library, directory.join("clock"))?,
+            clock: FakeClock::new(clock_library, directory.join("clock"), 0)?,
             disk: disk.map(Mutex::new),
             directory,
         })

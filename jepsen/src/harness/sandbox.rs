@@ -4,6 +4,8 @@
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
+use dwell_local_cluster::FakeClock;
+
 use crate::harness::command::run;
 use crate::harness::error::{HarnessError, file_error};
 
@@ -48,7 +50,8 @@ impl Sandbox {
         if root {
             remove_leftovers();
         }
-        let abilities = Capabilities { network: try_network(root), disks: try_disks(root), clocks: find_clocks() };
+        let clocks = FakeClock::find_library().ok_or_else(|| "libfaketime is not installed".to_owned());
+        let abilities = Capabilities { network: try_network(root), disks: try_disks(root), clocks };
         Ok(Sandbox { abilities, _lock: lock })
     }
 
@@ -85,13 +88,6 @@ fn try_disks(root: bool) -> Result<(), String> {
     let tried = ["mkfs.ext4", "xfs_io"].iter().try_for_each(|program| run(program, &["-V"]).map(drop));
     tried.map_err(|error| error.to_string())?;
     if Path::new("/dev/loop-control").exists() { Ok(()) } else { Err("/dev/loop-control is missing".to_owned()) }
-}
-
-/// Locates libfaketime, which gives a process its own clock.
-fn find_clocks() -> Result<PathBuf, String> {
-    let directories = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
-    let libraries = directories.map(|directory| Path::new(directory).join("faketime/libfaketimeMT.so.1"));
-    libraries.into_iter().find(|library| library.exists()).ok_or_else(|| "libfaketime is not installed".to_owned())
 }
 
 /// Removes the processes, network namespaces and mounts left by a killed run. The caller must hold the lock, which
