@@ -6,7 +6,6 @@ mod fault;
 mod node_id;
 mod amqp;
 mod cluster;
-mod command;
 mod disk;
 mod error;
 mod events;

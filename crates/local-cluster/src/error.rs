@@ -83,6 +83,14 @@ pub enum LocalClusterError {
         /// The underlying I/O error.
         source: std::io::Error,
     },
+    /// An external command failed.
+    #[error("`{command}` failed: {output}")]
+    Command {
+        /// The command line.
+        command: String,
+        /// The command's output, or the reason why it could not be started.
+        output: String,
+    },
     /// No node has this ID.
     #[error("the cluster has no node {0}")]
     UnknownNode(u64),

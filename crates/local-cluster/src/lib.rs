@@ -2,8 +2,8 @@
 //!
 //! The modules are declared in layer order: configuration and probes, then [`LocalNode`], then [`LocalCluster`].
 //!
-//! [`FakeClock`] is here because the fault-injection harness needs it too. The simulation links that harness and has
-//! its own global allocator, so the harness cannot use `dwell-test-support`, which installs another.
+//! [`FakeClock`] and [`LoopDisk`] are here because the fault-injection harness needs them too. It cannot use
+//! `dwell-test-support`, whose global allocator would conflict with that of the simulation, which links the harness.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), dwell_local_cluster::LocalClusterError> {
@@ -27,13 +27,17 @@ mod options;
 mod manifest;
 mod log_tail;
 mod probe;
+mod command;
 mod fake_clock;
+mod loop_disk;
 mod node;
 mod cluster;
 
 pub use cluster::LocalCluster;
+pub use command::run;
 pub use error::LocalClusterError;
 pub use fake_clock::FakeClock;
+pub use loop_disk::LoopDisk;
 pub use node::LocalNode;
 pub use options::{FirstPort, LocalClusterOptions};
 pub use ports::{NodePorts, free_ports};

@@ -6,11 +6,11 @@ use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use dwell_local_cluster::LoopDisk;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
 pub(crate) use self::bit_rot::{Rot, rot};
-use crate::harness::command::run;
 use crate::harness::error::{HarnessError, file_error, system_error};
 
 /// The name of the file used to fill the disk.
@@ -28,37 +28,19 @@ pub fn watermark_bytes(disk_bytes: u64) -> u64 {
 /// A file system in an image file. Dropping it unmounts the file system but keeps the image.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    image: PathBuf,
-    mount_point: PathBuf,
+    device: LoopDisk,
     cuts: u64,
 }
 
 impl Disk {
     /// Creates and mounts an empty ext4 image of the given size.
     pub(crate) fn create(image: PathBuf, mount_point: PathBuf, bytes: u64) -> Result<Disk, HarnessError> {
-        std::fs::create_dir_all(&mount_point).map_err(file_error("create", &mount_point))?;
-        let file = File::create(&image).map_err(file_error("create", &image))?;
-        file.set_len(bytes).map_err(file_error("extend", &image))?;
-        // Disable reserved blocks. The servers run as root, so they could otherwise keep writing after the disk is
-        // full.
-        run("mkfs.ext4", &["-q", "-F", "-m", "0", &text(&image)])?;
-        let disk = Disk { image, mount_point, cuts: 0 };
-        disk.mount()?;
-        Ok(disk)
+        Ok(Disk { device: LoopDisk::create(image, mount_point, bytes)?, cuts: 0 })
     }
 
     /// Returns the mount point.
     pub(crate) fn path(&self) -> &Path {
-        &self.mount_point
-    }
-
-    fn mount(&self) -> Result<(), HarnessError> {
-        // The kernel releases the loop device automatically on unmount.
-        run("mount", &["-o", "loop", &text(&self.image), &text(&self.mount_point)]).map(drop)
-    }
-
-    fn unmount(&self) -> Result<(), HarnessError> {
-        run("umount", &[&text(&self.mount_point)]).map(drop)
+        self.device.path()
     }
 
     /// Writes two marker files and syncs only one of them. [`Disk::restore_power`] uses them to verify that the
@@ -69,13 +51,13 @@ impl Disk {
     pub(crate) fn prepare_power_cut(&mut self) -> Result<(), HarnessError> {
         self.cuts += 1;
         for (name, sync) in [(SYNCED, true), (UNSYNCED, false)] {
-            let path = self.mount_point.join(name);
+            let path = self.path().join(name);
             let mut file = File::create(&path).map_err(file_error("create", &path))?;
             file.write_all(self.cuts.to_string().as_bytes()).map_err(file_error("write", &path))?;
             if sync {
                 file.sync_all().map_err(file_error("sync", &path))?;
-                let directory = File::open(&self.mount_point).map_err(file_error("open", &self.mount_point))?;
-                directory.sync_all().map_err(file_error("sync", &self.mount_point))?;
+                let directory = File::open(self.path()).map_err(file_error("open", self.path()))?;
+                directory.sync_all().map_err(file_error("sync", self.path()))?;
             }
         }
         Ok(())
@@ -83,8 +65,7 @@ impl Disk {
 
     /// Simulates a power cut by stopping all writes, including buffered journal writes.
     pub(crate) fn cut_power(&self) -> Result<(), HarnessError> {
-        // Without arguments, `shutdown` does not flush the journal. It requires expert mode (`-x`).
-        run("xfs_io", &["-x", "-c", "shutdown", &text(&self.mount_point)]).map(drop)
+        Ok(self.device.shut_down()?)
     }
 
     /// Remounts the disk after a simulated power failure. No process may have files open on the disk.
@@ -92,10 +73,9 @@ impl Disk {
     /// The inner result reports whether the simulation worked, based on two marker files written before the failure. It
     /// is `Ok` if the synced file survived and the unsynced file was lost.
     pub(crate) fn restore_power(&self) -> Result<Result<String, String>, HarnessError> {
-        self.unmount()?;
-        self.mount()?;
+        self.device.remount()?;
         let expected = self.cuts.to_string();
-        let content = |name: &str| std::fs::read_to_string(self.mount_point.join(name)).unwrap_or_default();
+        let content = |name: &str| std::fs::read_to_string(self.path().join(name)).unwrap_or_default();
         let (synced, unsynced) = (content(SYNCED) == expected, content(UNSYNCED) == expected);
         Ok(match (synced, unsynced) {
             (true, false) => Ok("the synced file survived and the unsynced file was lost".to_owned()),
@@ -106,9 +86,9 @@ impl Disk {
 
     /// Allocates all free space and returns the number of bytes allocated.
     pub(crate) fn fill(&self) -> Result<u64, HarnessError> {
-        let path = self.mount_point.join(BALLAST);
+        let path = self.path().join(BALLAST);
         let file = File::create(&path).map_err(file_error("create", &path))?;
-        let statistics = statvfs(&self.mount_point).map_err(system_error("query free disk space"))?;
+        let statistics = statvfs(self.path()).map_err(system_error("query free disk space"))?;
         let mut piece = statistics.f_bavail * statistics.f_frsize;
         let mut length = 0;
         while piece >= statistics.f_frsize {
@@ -124,9 +104,9 @@ impl Disk {
 
     /// Allocates enough space to leave three quarters of the [watermark](watermark_bytes) free.
     pub(crate) fn fill_beyond_watermark(&self) -> Result<(), HarnessError> {
-        let path = self.mount_point.join(BALLAST);
+        let path = self.path().join(BALLAST);
         let file = File::create(&path).map_err(file_error("create", &path))?;
-        let statistics = statvfs(&self.mount_point).map_err(system_error("query free disk space"))?;
+        let statistics = statvfs(self.path()).map_err(system_error("query free disk space"))?;
         let left = watermark_bytes(statistics.f_blocks * statistics.f_frsize) / 4 * 3;
         let length = (statistics.f_bavail * statistics.f_frsize).saturating_sub(left).max(1);
         fallocate(&file, FallocateFlags::empty(), 0, length).map_err(system_error("fill a disk"))
@@ -134,7 +114,7 @@ impl Disk {
 
     /// Returns `true` if writing a new file fails for lack of space.
     pub(crate) fn is_full(&self) -> bool {
-        let path = self.mount_point.join("probe");
+        let path = self.path().join("probe");
         let written = File::create(&path).and_then(|mut file| {
             file.write_all(&[1; 65536])?;
             file.sync_all()
@@ -146,7 +126,7 @@ impl Disk {
 
     /// Frees the space that `fill` allocated.
     pub(crate) fn empty(&self) -> Result<(), HarnessError> {
-        let path = self.mount_point.join(BALLAST);
+        let path = self.path().join(BALLAST);
         // Deleting alone frees nothing while a child process that is being spawned has the file open, and ext4 reuses
         // freed blocks only after a journal commit.
         File::create(&path).and_then(|file| file.sync_all()).map_err(file_error("truncate", &path))?;
@@ -156,14 +136,10 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        if let Err(error) = self.unmount() {
+        if let Err(error) = self.device.run_on("umount", &[]) {
             tracing::warn!(%error, "cannot unmount a node's disk");
         }
     }
-}
-
-fn text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -6,14 +6,6 @@ use std::time::Duration;
 /// An error in the harness itself, as opposed to an invariant violation by the system under test.
 #[derive(Debug, thiserror::Error)]
 pub enum HarnessError {
-    /// An external command failed.
-    #[error("`{command}` failed: {output}")]
-    Command {
-        /// The command line.
-        command: String,
-        /// The command's output, or the reason why it could not be started.
-        output: String,
-    },
     /// A file or directory operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     File {
@@ -49,7 +41,7 @@ pub enum HarnessError {
     /// The client library returned an error.
     #[error("the client failed: {0}")]
     Client(#[from] dwell_client::Error),
-    /// A node's clock could not be set.
+    /// An external command failed, or a node's clock or disk could not be set up.
     #[error(transparent)]
     Local(#[from] dwell_local_cluster::LocalClusterError),
     /// A node does not exist or is not in the required state.

@@ -5,11 +5,12 @@ mod switch;
 
 use std::net::Ipv4Addr;
 
+use dwell_local_cluster::run;
+
 pub use self::rule::LinkRule;
 pub use self::switch::LinkTraffic;
 use self::switch::Switch;
 use super::node_id::NodeId;
-use crate::harness::command::run;
 use crate::harness::error::HarnessError;
 use crate::harness::sandbox::{Capabilities, NAME_PREFIX};
 

@@ -4,9 +4,8 @@
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 
-use dwell_local_cluster::FakeClock;
+use dwell_local_cluster::{FakeClock, run};
 
-use crate::harness::command::run;
 use crate::harness::error::{HarnessError, file_error};
 
 /// Name prefix of all network namespaces and devices. A device name, including its number, must fit in 15 bytes.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dwell_local_cluster::run;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::RngExt as _;
@@ -13,7 +14,6 @@ use tokio::task::JoinHandle;
 
 use super::interface::{Choice, ClusterView, Evidence, Nemesis, Scope};
 use crate::harness::cluster::Cluster;
-use crate::harness::command::run;
 use crate::harness::error::HarnessError;
 use crate::harness::node_id::NodeId;
 

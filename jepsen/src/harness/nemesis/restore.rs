@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use dwell_client::{
     Client, Delivery, Error, MutationOutcome, NamespaceSettings, PublishMessage, QueueSettings, Target,
 };
+use dwell_local_cluster::run;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
@@ -16,7 +17,6 @@ use tokio::task::block_in_place;
 
 use super::interface::{Choice, ClusterView, Evidence, Nemesis};
 use crate::harness::cluster::Cluster;
-use crate::harness::command::run;
 use crate::harness::error::HarnessError;
 
 const NAMESPACE: &str = "rewound";

@@ -2,16 +2,16 @@
 
 use std::process::{Command, Stdio};
 
-use crate::harness::error::HarnessError;
+use crate::error::LocalClusterError;
 
 /// Runs a command to completion and returns its standard output.
 ///
 /// # Errors
 /// Fails if the command cannot be started or exits unsuccessfully. The error includes the command's output.
-pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String, HarnessError> {
+pub fn run(program: &str, arguments: &[&str]) -> Result<String, LocalClusterError> {
     let error = |output: String| {
         let line = std::iter::once(program).chain(arguments.iter().copied()).collect::<Vec<_>>().join(" ");
-        HarnessError::Command { command: line, output }
+        LocalClusterError::Command { command: line, output }
     };
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|source| error(source.to_string()))?;
