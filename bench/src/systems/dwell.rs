@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{Client, ClientOptions, ClusterStatus};
+use dwell_local_cluster::{http_get, isolated_command};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -63,15 +64,6 @@ impl Dwell {
         let options = ClientOptions::default().connect_timeout(STATUS_TIMEOUT);
         Ok(Client::connect_with([address], options)?.cluster_status(address).await?)
     }
-
-    async fn is_ready(&self, node: usize) -> anyhow::Result<bool> {
-        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-        let mut stream = tokio::net::TcpStream::connect(&self.nodes[node].http).await?;
-        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
-        let mut answer = String::new();
-        tokio::time::timeout(STATUS_TIMEOUT, stream.read_to_string(&mut answer)).await??;
-        Ok(answer.split(' ').nth(1) == Some("200"))
-    }
 }
 
 impl System for Dwell {
@@ -105,13 +97,7 @@ impl System for Dwell {
 
     fn command(&self, node: usize) -> anyhow::Result<Command> {
         let addresses = &self.nodes[node];
-        let mut command = Command::new(&self.binary);
-        // Remove inherited `DWELL_*` variables, so that the user's shell does not affect the cluster.
-        for (name, _) in std::env::vars_os() {
-            if name.as_encoded_bytes().starts_with(b"DWELL_") {
-                command.env_remove(name);
-            }
-        }
+        let mut command = isolated_command(&self.binary);
         // Allow insecure listeners, because the nodes in the network partition workload use non-loopback addresses.
         command.env("DWELL_ALLOW_INSECURE", "true");
         command.env("DWELL_API_ENABLED", "false");
@@ -144,7 +130,8 @@ impl System for Dwell {
     }
 
     fn serves(&self, node: usize) -> BoxFuture<'_, bool> {
-        async move { self.is_ready(node).await.unwrap_or(false) }.boxed()
+        let answer = http_get(&self.nodes[node].http, "/readyz", STATUS_TIMEOUT);
+        answer.map(|answer| matches!(answer, Ok((200, _)))).boxed()
     }
 
     fn leader<'a>(&'a self, _queue: &'a str) -> BoxFuture<'a, anyhow::Result<usize>> {

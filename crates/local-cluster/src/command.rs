@@ -1,8 +1,18 @@
-//! Runs external commands such as `ip` and `mount`.
+//! Prepares and runs external commands, such as `dwell`, `ip` and `mount`.
 
+use std::ffi::OsStr;
 use std::process::{Command, Stdio};
 
 use crate::error::LocalClusterError;
+
+/// Returns a command that inherits no `DWELL_*` variables, so that the caller's shell cannot configure a server.
+pub fn isolated_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DWELL_")) {
+        command.env_remove(name);
+    }
+    command
+}
 
 /// Runs a command to completion and returns its standard output.
 ///

@@ -34,7 +34,7 @@ mod node;
 mod cluster;
 
 pub use cluster::LocalCluster;
-pub use command::run;
+pub use command::{isolated_command, run};
 pub use error::LocalClusterError;
 pub use fake_clock::FakeClock;
 pub use loop_disk::LoopDisk;

@@ -10,6 +10,7 @@ use dwell_proto::v1::GetClusterStatusResponse;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 
+use crate::command::isolated_command;
 use crate::error::{LocalClusterError, file_error};
 use crate::log_tail::log_tail;
 use crate::ports::NodePorts;
@@ -179,12 +180,7 @@ impl LocalNode {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.binary);
-        for (name, _) in std::env::vars_os() {
-            if name.as_encoded_bytes().starts_with(b"DWELL_") {
-                command.env_remove(name);
-            }
-        }
+        let mut command = isolated_command(&self.binary);
         command.env("DWELL_CLUSTER_ID_FILE", self.cluster_id_file());
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command

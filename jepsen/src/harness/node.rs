@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use dwell_local_cluster::FakeClock;
+use dwell_local_cluster::{FakeClock, isolated_command};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -170,7 +170,7 @@ impl Node {
 
     fn command(&self, server: &Server, join: bool) -> Command {
         // The server must not outlive the harness, even if the harness is killed.
-        let mut command = Command::new("setpriv");
+        let mut command = isolated_command("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(&server.binary).arg("server");
         command.args(["--node-id", &self.id.to_string()]).arg("--data-dir").arg(self.data_directory());
         command.args(["--client-address", &self.client_address()]);
@@ -183,10 +183,6 @@ impl Node {
                 let member = format!("{id}={},{}", peer_address(*address), client_address(*address));
                 command.args(["--member", &member]);
             }
-        }
-        // Inherited `DWELL_*` variables are meant for the harness and must not configure the server.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DWELL_")) {
-            command.env_remove(name);
         }
         // Insecure mode is acceptable because only the harness can reach the test network.
         command.env("DWELL_ALLOW_INSECURE", "true");

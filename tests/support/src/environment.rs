@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use dwell_client::{Client, ClientOptions, ClusterStatus};
-use dwell_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode};
+use dwell_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, isolated_command};
 use tempfile::TempDir;
 
 /// The environment variable that overrides the path to the `dwell` binary.
@@ -191,9 +191,5 @@ pub async fn has_metric(node: &LocalNode, line: &str) -> bool {
 
 /// Returns a command that runs the `dwell` binary without inheriting any `DWELL_*` environment variables.
 pub fn dwell_command() -> anyhow::Result<Command> {
-    let mut command = Command::new(binary()?);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DWELL_")) {
-        command.env_remove(name);
-    }
-    Ok(command)
+    Ok(isolated_command(binary()?))
 }
