@@ -10,8 +10,8 @@
 //! | `lifecycle` | graceful shutdown and pause detection |
 //! | `admission` | per-user limits, connection limits, the memory budget, watermarks and publish throttling |
 //! | `forced_scale_down` | recognizing members whose Kubernetes pods are gone |
-//! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
-//! | `archive` | continuous upload of the log to object storage |
+//! | `namespaces` | quotas, the cluster view and replica health |
+//! | `maintenance` | the continuous archive, erasure, restore and scrubbing |
 //! | `cluster_health` | the verdict on the cluster's health |
 //! | `queue_health` | samples of queue statistics, and the status of queues |
 //! | `telemetry` | metrics, traces and the list of open connections |
@@ -35,7 +35,7 @@ mod lifecycle;
 mod admission;
 mod forced_scale_down;
 mod namespaces;
-mod archive;
+mod maintenance;
 mod cluster_health;
 mod queue_health;
 mod telemetry;

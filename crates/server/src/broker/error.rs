@@ -21,8 +21,8 @@ use tonic::{Code, Status};
 
 use crate::admission::watermarks::Exhausted;
 use crate::auth::PasswordError;
+use crate::maintenance::restore::NamespaceRestoreError;
 use crate::namespaces::namespace::{Quota, QuotaReached};
-use crate::namespaces::restore::NamespaceRestoreError;
 use crate::status::{overloaded, retryable, truncate, with_retry_hint};
 
 /// The retry delay suggested to clients while memory or disk space is low.

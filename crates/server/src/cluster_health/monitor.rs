@@ -17,7 +17,7 @@ use dwell_proto::v1::cluster_health::Verdict;
 use prometheus::{IntGauge, Registry};
 
 use super::verdict::{Facts, MemberFacts, NamespaceFacts, Viewer, assess};
-use crate::archive::Archiver;
+use crate::maintenance::archive::Archiver;
 use crate::namespaces::cluster_view::{ClusterView, Leads};
 use crate::namespaces::majority::{is_majority, voters_before_move};
 use crate::namespaces::replica_health::ReplicaHealth;

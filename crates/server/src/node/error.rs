@@ -7,9 +7,9 @@ use dwell_consensus::identity::IdentityError;
 use dwell_consensus::maintenance::salvage::SalvageError;
 use dwell_storage::corruption::Corruption;
 
-use crate::archive::ArchiveError;
 use crate::auth::KeysError;
 use crate::config::Problem;
+use crate::maintenance::archive::ArchiveError;
 use crate::node::stores::StoresError;
 use crate::telemetry::traces::ExportError;
 

@@ -23,7 +23,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::admission::memory_budget::MemoryBudget;
 use crate::config::Config;
-use crate::namespaces::restore::pause_to_proto;
+use crate::maintenance::restore::pause_to_proto;
 use crate::node::format::{TestFormatError, newest_format};
 
 type Members = BTreeMap<NodeId, NodeAddress>;

@@ -8,7 +8,7 @@ use dwell_consensus::replica::snapshots::SnapshotError;
 use dwell_machine::Refusal;
 use dwell_proto::v1::{ErrorReason as Reason, Failure};
 
-use crate::namespaces::restore::NamespaceRestoreError;
+use crate::maintenance::restore::NamespaceRestoreError;
 
 /// Converts a refusal, with the metadata that `errors.proto` lists for its reason.
 pub fn of_refusal(refusal: &Refusal) -> Failure {

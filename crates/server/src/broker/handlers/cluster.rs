@@ -15,7 +15,6 @@ use dwell_storage::data_directory::Space;
 
 use crate::admission::principal::Principal;
 use crate::admission::watermarks::{DiskSpace, Watermarks};
-use crate::archive::Archiver;
 use crate::auth::Requirement;
 use crate::broker::context::{AbsentReplica, CallContext};
 use crate::broker::error::{NamespaceError, RequestError};
@@ -25,10 +24,11 @@ use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::cluster_health::{HealthMonitor, Subject, Viewer, assess};
 use crate::lifecycle::shutdown::Shutdown;
+use crate::maintenance::archive::Archiver;
+use crate::maintenance::eraser::Eraser;
+use crate::maintenance::scrubber::Scrubber;
 use crate::namespaces::cluster_view::ClusterView;
-use crate::namespaces::eraser::Eraser;
 use crate::namespaces::replica_health::ReplicaHealth;
-use crate::namespaces::scrubber::Scrubber;
 use crate::telemetry::connections::OpenConnections;
 
 /// The maximum time that a digest request waits for the log to reach the requested index.

@@ -22,8 +22,8 @@ use crate::broker::page::Page;
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
+use crate::maintenance::restore::{NamespaceRestoreError, Piece, Restorer};
 use crate::namespaces::cluster_view::{ClusterView, Leads, placed};
-use crate::namespaces::restore::{NamespaceRestoreError, Piece, Restorer};
 
 /// The maximum time to wait for a new namespace to elect a leader before returning a retryable error.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::owner_gate::OwnerGate;
 use crate::broker::resources::Resources;
-use crate::namespaces::restore::pause_to_proto;
+use crate::maintenance::restore::pause_to_proto;
 
 /// Handles requests about a namespace's pause.
 #[derive(Clone)]

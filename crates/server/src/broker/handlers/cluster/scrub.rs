@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::lifecycle::shutdown::Shutdown;
-use crate::namespaces::scrubber::{Outcome, ScrubStatus};
+use crate::maintenance::scrubber::{Outcome, ScrubStatus};
 use crate::status::unavailable;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
