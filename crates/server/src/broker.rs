@@ -8,7 +8,6 @@ pub mod error;
 pub mod executor;
 pub mod full_queue;
 pub mod handlers;
-pub mod push_changes;
 pub mod dispatcher;
 pub mod profile;
 pub mod local;

@@ -17,7 +17,7 @@
 //! | `telemetry` | metrics, traces and the list of open connections |
 //! | `audit` | the audit log |
 //! | `auth` | authentication and permissions |
-//! | `pusher` | the interface to the HTTP client of push queues |
+//! | `push` | the interface to the HTTP client of push queues, and the signals that stop it |
 //! | `broker` | request validation and handlers |
 //! | `single_sign_on` | users and permissions for the accounts of an identity provider |
 //! | `router` | local execution and forwarding to the leader |
@@ -41,7 +41,7 @@ mod queue_health;
 mod telemetry;
 mod audit;
 mod auth;
-mod pusher;
+mod push;
 mod broker;
 mod single_sign_on;
 mod router;
@@ -73,7 +73,7 @@ pub use node::http::{ENROLMENT_PATH, ENROLMENT_STARTED, READY_FOR_DEFAULT_PATH};
 pub use node::preflight::preflight;
 pub use node::run::run;
 pub use node::test_server::TestServer;
-pub use pusher::{PushError, PushTask, Pusher, UrlProblem};
+pub use push::pusher::{PushError, PushTask, Pusher, UrlProblem};
 pub use shell::shell_word;
 pub use single_sign_on::mapping::GroupMapping;
 pub use single_sign_on::provider::{ExternalAccount, IdentityProvider, SignOnError};

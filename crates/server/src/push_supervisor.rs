@@ -24,7 +24,7 @@ use crate::auth::NODE_USER;
 use crate::broker::convert::push_settings;
 use crate::broker::replicas::{Replica, Replicas};
 use crate::broker::resources::Resources;
-use crate::pusher::{PushTask, Pusher};
+use crate::push::pusher::{PushTask, Pusher};
 use crate::queue_health::PushProblem;
 use crate::router::admit::Router;
 use crate::router::node_broker::NodeBroker;

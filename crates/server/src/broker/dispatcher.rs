@@ -20,7 +20,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::push_changes::PushChanges;
+use crate::push::changes::PushChanges;
 use crate::telemetry::metrics::{DispatcherMetrics, QueueLatency};
 
 /// The maximum number of consumers on one stream.

@@ -27,7 +27,7 @@ use crate::maintenance::scrubber::Scrubber;
 use crate::namespaces::cluster_view::ClusterView;
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::replica_health::ReplicaHealth;
-use crate::pusher::Pusher;
+use crate::push::pusher::Pusher;
 use crate::queue_health::QueueMonitor;
 use crate::telemetry::connections::OpenConnections;
 use crate::telemetry::metrics::PublishMetrics;

@@ -8,7 +8,7 @@ use dwell_storage::log::GroupLogs;
 use dwell_transport::{Tcp, Transport};
 use prometheus::Registry;
 
-use crate::pusher::Pusher;
+use crate::push::pusher::Pusher;
 use crate::single_sign_on::provider::IdentityProvider;
 
 /// The optional components of a node, which other crates implement.

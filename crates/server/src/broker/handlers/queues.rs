@@ -27,7 +27,7 @@ use crate::broker::redeclaration;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
-use crate::pusher::{Pusher, UrlProblem};
+use crate::push::pusher::{Pusher, UrlProblem};
 use crate::queue_health::{Assessment, QueueMonitor};
 
 /// Handles requests that manage queues.
