@@ -1,7 +1,7 @@
 //! Runs the [`Pusher`] for each push queue of the namespaces that this node leads.
 //!
 //! A pusher is an ordinary consumer that acts as the user who set the URL, and it runs unless it is
-//! [suspended](crate::broker::owner_enforcer). It is stopped by a signal, so the requests that it has started
+//! [suspended](crate::broker::sync::owner_enforcer). It is stopped by a signal, so the requests that it has started
 //! finish beside those of its successor.
 
 mod hold;

@@ -25,13 +25,13 @@ use tracing::Instrument as _;
 
 use crate::broker::dispatcher::Dispatcher;
 use crate::broker::local::LocalBroker;
-use crate::broker::owner_enforcer::OwnerEnforcer;
 use crate::broker::owner_gate::OwnerGate;
 use crate::broker::producer_order::ProducerOrder;
 use crate::broker::relay_monitor::RelayMonitor;
 use crate::broker::replicas::{Replica, Replicas};
 use crate::broker::resources::Resources;
-use crate::broker::storage_limits;
+use crate::broker::sync::owner_enforcer::OwnerEnforcer;
+use crate::broker::sync::storage_limits;
 use crate::namespaces::namespace::Namespace;
 use crate::namespaces::recovery::{self, GaugeGuard, RecoveryMetrics};
 use crate::telemetry::metrics::{DispatcherMetrics, PublishMetrics};

@@ -17,7 +17,7 @@ use crate::auth::Access;
 use crate::broker::error::RequestError;
 use crate::broker::owner_gate::{Checked, OwnerGate};
 use crate::broker::resources::Resources;
-use crate::broker::write_grants::WriteGrants;
+use crate::broker::sync::write_grants::WriteGrants;
 use crate::namespaces::cluster_view::ClusterView;
 use crate::namespaces::namespace::Namespace;
 
