@@ -14,14 +14,11 @@ mod directory;
 mod login;
 mod metrics;
 pub mod requirements;
-mod login_cache;
 mod password;
 mod patterns;
-mod login_throttle;
 mod permissions;
 mod owners;
 mod token;
-mod hashing_limiter;
 mod console_sessions;
 #[cfg(test)]
 mod indirect_access_tests;
@@ -42,8 +39,8 @@ use tonic::Status;
 
 pub use self::caller::Caller;
 pub use self::console_sessions::ConsoleSessions;
-pub use self::hashing_limiter::PasswordError;
 pub use self::login::Login;
+pub use self::login::hashing_limiter::PasswordError;
 pub use self::metrics::AccessMetrics;
 pub use self::node_identity::{MEMBERSHIP_USER, NODE_USER};
 pub use self::password::{RabbitMqHash, Secret, hash};
@@ -53,7 +50,7 @@ pub use self::token::{KeysError, TokenSettings, Tokens};
 pub use crate::audit::SessionEvent;
 
 use self::directory::{User, UserDirectory};
-use self::login_throttle::LoginThrottle;
+use self::login::throttle::LoginThrottle;
 use self::password::{Credentials, Passwords};
 use self::patterns::Patterns;
 use self::permissions::Permissions;

@@ -1,5 +1,9 @@
 //! Authenticates calls, and detects when a login is no longer valid.
 
+pub mod cache;
+pub mod hashing_limiter;
+pub mod throttle;
+
 use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 

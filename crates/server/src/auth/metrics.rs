@@ -3,7 +3,7 @@
 use dwell_metrics::RegistryExt as _;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Registry};
 
-use super::hashing_limiter;
+use super::login::hashing_limiter;
 
 /// The authentication and authorization metrics. Cheap to clone.
 #[derive(Clone)]

@@ -20,9 +20,9 @@ use http::HeaderValue;
 use sha2::{Digest, Sha256};
 
 use super::directory::User;
-use super::hashing_limiter::{HashPermit, PasswordError};
-use super::login_cache::{LoginCache, LoginKey};
-use super::login_throttle::LoginThrottle;
+use super::login::cache::{LoginCache, LoginKey};
+use super::login::hashing_limiter::{HashPermit, PasswordError};
+use super::login::throttle::LoginThrottle;
 use crate::admission::principal::{Principal, address_of};
 
 /// A dummy password hash for unknown users. Checking passwords against it prevents response times from revealing which
