@@ -20,8 +20,6 @@ mod permissions;
 mod owners;
 mod token;
 mod console_sessions;
-#[cfg(test)]
-mod indirect_access_tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -44,7 +42,8 @@ pub use self::login::hashing_limiter::PasswordError;
 pub use self::metrics::AccessMetrics;
 pub use self::node_identity::{MEMBERSHIP_USER, NODE_USER};
 pub use self::password::{RabbitMqHash, Secret, hash};
-pub use self::patterns::compile;
+pub use self::patterns::{Patterns, compile};
+pub use self::permissions::Permissions;
 pub use self::requirements::Requirement;
 pub use self::token::{KeysError, TokenSettings, Tokens};
 pub use crate::audit::SessionEvent;
@@ -52,8 +51,6 @@ pub use crate::audit::SessionEvent;
 use self::directory::{User, UserDirectory};
 use self::login::throttle::LoginThrottle;
 use self::password::{Credentials, Passwords};
-use self::patterns::Patterns;
-use self::permissions::Permissions;
 use self::requirements::shown;
 use self::token::KeyInUse;
 use crate::admission::principal::address_of;

@@ -25,3 +25,5 @@ pub mod resources;
 pub mod route_removal;
 pub mod sync;
 pub mod validate;
+#[cfg(test)]
+mod indirect_access_tests;

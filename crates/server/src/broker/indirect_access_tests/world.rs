@@ -11,9 +11,8 @@ use dwell_machine::{
 use dwell_proto::{DEFAULT_NAMESPACE, v1};
 
 use super::scenario::{Grants, Message, NAMES, Name, Op, QUEUES, Timing, User};
-use crate::auth::patterns::Patterns;
-use crate::auth::permissions::Permissions;
 use crate::auth::requirements::{PermissionRule, Requirement};
+use crate::auth::{Patterns, Permissions};
 use crate::broker::{redeclaration, route_removal, validate};
 
 const START_MS: u64 = 1_800_000_000_000;
