@@ -19,6 +19,7 @@
 //! | `routing` | matching messages against an exchange's bindings |
 //! | `state` | components with private state: timers, leases, consumers, queues, schedules and so on |
 //! | `apply` | command handlers, which coordinate the components |
+//! | `restore` | preparing restored data for a new cluster or namespace |
 //! | `machine` | [`Machine`] and its queries |
 
 #![warn(clippy::iter_over_hash_type)]
@@ -37,6 +38,7 @@ mod recurrence;
 mod routing;
 mod state;
 mod apply;
+mod restore;
 mod machine;
 
 pub use command::*;
@@ -66,7 +68,6 @@ pub use machine::owned_work::{OwnedWork, WorkAction};
 pub use machine::pause::PauseStatus;
 pub use machine::prefetch::{Lookup, LookupKind};
 pub use machine::push::PushQueue;
-pub use machine::restore::{bootstrap_namespace, read_recovery_point_ms, rebootstrap};
 pub use machine::schedule_search::ScheduleSearch;
 pub use machine::search::{Search, SearchMatch, SearchPurpose, SearchStep};
 pub use machine::status::{TimeZonesView, Usage};
@@ -89,6 +90,7 @@ pub use reply::{
     Applied, BulkCounts, OriginalState, PublishResult, Released, Reply, RoutedCopy, ScanStart, SettingDifference,
     Skipped, TimeSet,
 };
+pub use restore::{bootstrap_namespace, read_recovery_point_ms, rebootstrap};
 pub use state::catalog::{Catalog, read_catalog};
 pub use state::last_failures::LastFailure;
 pub use state::message_records::{read_delivered, read_message};

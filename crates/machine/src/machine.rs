@@ -31,4 +31,3 @@ pub(crate) mod workload;
 mod period_counts;
 pub(crate) mod timeline;
 pub(crate) mod diagnostics;
-pub(crate) mod restore;
