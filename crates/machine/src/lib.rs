@@ -20,7 +20,7 @@
 //! | `state` | components with private state: timers, leases, consumers, queues, schedules and so on |
 //! | `apply` | command handlers, which coordinate the components |
 //! | `restore` | preparing restored data for a new cluster or namespace |
-//! | `machine` | [`Machine`] and its queries |
+//! | `query` | [`Machine`] and its queries |
 
 #![warn(clippy::iter_over_hash_type)]
 
@@ -39,7 +39,7 @@ mod routing;
 mod state;
 mod apply;
 mod restore;
-mod machine;
+mod query;
 
 pub use command::*;
 pub use cron::describe_cron;
@@ -48,34 +48,34 @@ pub use cron::error::CronError;
 pub use cron::recurrence_error::RecurrenceError;
 pub use cron::translate::translate_cron;
 pub use effect::{CloseReason, Delivery, Effect, RevokeReason};
-pub use machine::authorization::RemovedRoute;
-pub use machine::browse::{Browse, Page};
-pub use machine::consumers::{ConsumerState, ConsumerView};
-pub use machine::core::Machine;
-pub use machine::delay_queues::DelayQueue;
-pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
-pub use machine::dry_run::DryRun;
-pub use machine::erasure::PendingDeletions;
-pub use machine::error_groups::{ErrorGroup, ErrorScan};
-pub use machine::export::{ExportPage, Exported, Omission};
-pub use machine::finished_jobs::{FinishedJob, FinishedScan, HistoryPosition};
-pub use machine::forecast::{DueCount, Forecast};
-pub use machine::fullness::{Fullness, LimitUse, QueueLimit};
-pub use machine::growth::Growth;
-pub use machine::history::{HistoryCoverage, HistoryLink, HistoryPage, HistorySubject};
-pub use machine::message_lookup::{Found, MessageView};
-pub use machine::owned_work::{OwnedWork, WorkAction};
-pub use machine::pause::PauseStatus;
-pub use machine::prefetch::{Lookup, LookupKind};
-pub use machine::push::PushQueue;
-pub use machine::schedule_search::ScheduleSearch;
-pub use machine::search::{Search, SearchMatch, SearchPurpose, SearchStep};
-pub use machine::status::{TimeZonesView, Usage};
-pub use machine::timeline::{Timeline, TimelineBucket, TimelineScan};
-pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
-pub use machine::vitals::{Abandonment, GroupObstacle, LATE_AFTER_MS, Obstacle, Vitals, VitalsScan};
-pub use machine::workload::Workload;
 pub use name_pattern::{NamePattern, PatternError};
+pub use query::authorization::RemovedRoute;
+pub use query::browse::{Browse, Page};
+pub use query::consumers::{ConsumerState, ConsumerView};
+pub use query::delay_queues::DelayQueue;
+pub use query::diagnostics::{DeadEnd, Inspector, Problem};
+pub use query::dry_run::DryRun;
+pub use query::erasure::PendingDeletions;
+pub use query::error_groups::{ErrorGroup, ErrorScan};
+pub use query::export::{ExportPage, Exported, Omission};
+pub use query::finished_jobs::{FinishedJob, FinishedScan, HistoryPosition};
+pub use query::forecast::{DueCount, Forecast};
+pub use query::fullness::{Fullness, LimitUse, QueueLimit};
+pub use query::growth::Growth;
+pub use query::history::{HistoryCoverage, HistoryLink, HistoryPage, HistorySubject};
+pub use query::machine::Machine;
+pub use query::message_lookup::{Found, MessageView};
+pub use query::owned_work::{OwnedWork, WorkAction};
+pub use query::pause::PauseStatus;
+pub use query::prefetch::{Lookup, LookupKind};
+pub use query::push::PushQueue;
+pub use query::schedule_search::ScheduleSearch;
+pub use query::search::{Search, SearchMatch, SearchPurpose, SearchStep};
+pub use query::status::{TimeZonesView, Usage};
+pub use query::timeline::{Timeline, TimelineBucket, TimelineScan};
+pub use query::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
+pub use query::vitals::{Abandonment, GroupObstacle, LATE_AFTER_MS, Obstacle, Vitals, VitalsScan};
+pub use query::workload::Workload;
 pub use record::{
     AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition, FiringOutcome,
     FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, MovedSchedule,
