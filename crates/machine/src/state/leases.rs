@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::lease_table::LeaseTable;
+use super::queue::lease_table::LeaseTable;
 use crate::record::{LeaseRecord, LeaseRunRecord};
 use crate::store::{ReadExt, Store, StoreResult, Table, WriteExt, decode};
 

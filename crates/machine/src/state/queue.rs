@@ -1,5 +1,6 @@
 //! A queue's settings, counters and indexes.
 
+pub(super) mod lease_table;
 mod lane;
 mod obsolete_ids;
 mod due_rows;
@@ -10,11 +11,11 @@ mod history;
 mod roster;
 pub(crate) mod dedupe;
 pub(crate) mod outcome_log;
+pub(crate) mod ordering_groups;
 
 use bytes::Bytes;
 
 use super::clock::Clock;
-use super::lease_table::LeaseTable;
 use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, PUSH_QUEUE_HEADER, QueueSettings, has_push_headers};
@@ -28,6 +29,7 @@ use due_rows::DueRows;
 use failed::FailedIndex;
 use garbage::Garbage;
 use history::History;
+use lease_table::LeaseTable;
 use outcome_log::OutcomeLog;
 use ready_index::{Next, ReadyIndex, Suspects};
 use roster::Roster;

@@ -1,7 +1,7 @@
 //! Groups, and their order, rate limit and concurrency limit.
 //!
 //! Every change to a group ends in [`OrderingGroups::update`], which alone decides whether the group may run and which
-//! message is next. It publishes the answer as the group's turn in the [ready index](super::queue::ready_index).
+//! message is next. It publishes the answer as the group's turn in the [ready index](super::ready_index).
 //!
 //! With the default concurrency of 1, a delivered message becomes the group's *current* message. It occupies the group
 //! until it is removed, so that retries keep the order. With a higher concurrency, a message occupies a slot only while
@@ -9,11 +9,11 @@
 
 use std::collections::BTreeSet;
 
-use super::clock::Clock;
-use super::queue::Queue;
-use super::queue::ready_index::{delivery_order, member, member_position};
-use super::timers::Timers;
+use super::Queue;
+use super::ready_index::{delivery_order, member, member_position};
 use crate::record::{GroupLaneRecord, GroupRecord, MemberRecord, Ticket, TurnRecord};
+use crate::state::clock::Clock;
+use crate::state::timers::Timers;
 use crate::store::{
     Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, corrupt, decode, key, malformed,
 };

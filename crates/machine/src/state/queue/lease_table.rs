@@ -19,10 +19,10 @@ struct RunSlot {
     index: usize,
 }
 
-/// A queue's leases, by message sequence number. Changes go through [`super::Leases`].
+/// A queue's leases, by message sequence number. Changes go through [`Leases`](crate::state::Leases).
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTable {
-    pub(super) queue_id: u64,
+    pub(in crate::state) queue_id: u64,
     by_sequence: SortedMap<u64, RunSlot>,
     runs: SortedMap<u64, LeaseRun>,
     /// The first run of the current log entry. It and the later ones are not stored yet.
@@ -79,7 +79,7 @@ impl LeaseTable {
     }
 
     /// Loads a stored run, or replaces the copy in memory.
-    pub(super) fn restore(&mut self, run: u64, record: LeaseRunRecord) -> StoreResult<()> {
+    pub(in crate::state) fn restore(&mut self, run: u64, record: LeaseRunRecord) -> StoreResult<()> {
         record.leases.iter().enumerate().for_each(|(index, lease)| self.index(lease, RunSlot { run, index }));
         let too_long = || corrupt(Table::Leases, format!("run {run} of queue {} is too long", self.queue_id));
         self.runs.insert(run, LeaseRun::restore(record).ok_or_else(too_long)?);
@@ -87,7 +87,7 @@ impl LeaseTable {
     }
 
     #[inline]
-    pub(super) fn insert(&mut self, lease: LeaseRecord) {
+    pub(in crate::state) fn insert(&mut self, lease: LeaseRecord) {
         let slot = match self.runs.last_mut() {
             Some((run, leases)) if self.first_new.is_some() && !leases.is_full() => {
                 RunSlot { run: *run, index: leases.push(lease) }
@@ -106,7 +106,7 @@ impl LeaseTable {
 
     /// Removes a message's lease. If `token` is given, the lease must have that token.
     #[inline]
-    pub(super) fn remove(&mut self, sequence: u64, token: Option<u64>) -> Option<LeaseRecord> {
+    pub(in crate::state) fn remove(&mut self, sequence: u64, token: Option<u64>) -> Option<LeaseRecord> {
         let entry = self.by_sequence.find(&sequence).ok()?;
         let RunSlot { run, index } = *self.by_sequence.at_mut(entry);
         let leases = self.runs.get_mut(&run)?;
@@ -126,7 +126,7 @@ impl LeaseTable {
     }
 
     /// Writes the runs that the current log entry has changed.
-    pub(super) fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
+    pub(in crate::state) fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
         let (mut changed, first_new) = (std::mem::take(&mut self.changed), self.first_new.take());
         changed.sort_unstable();
         changed.dedup();
