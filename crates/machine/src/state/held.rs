@@ -4,6 +4,8 @@
 //! bindings can change until it is due. Instead, it is routed whenever it is looked up, so publishing pays nothing for
 //! the view from its destinations.
 
+pub(crate) mod route_cache;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::held;
-use super::queue::Queue;
-use super::topology::Topology;
+use crate::state::held;
+use crate::state::queue::Queue;
+use crate::state::topology::Topology;
 
 /// The maximum number of cached routing keys. Each has at most [`crate::limits::TARGETS_MAX`] queues.
 const KEYS_MAX: usize = 256;
