@@ -1,12 +1,15 @@
 //! All schedules of a namespace, with their indexes and timers.
 
+pub(crate) mod active_tzdb;
+pub(crate) mod schedule;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::schedule::Schedule;
 use super::clock::Clock;
-use super::schedule::Schedule;
 use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
 use crate::command::{DeclareSchedule, Owner, Suspension};

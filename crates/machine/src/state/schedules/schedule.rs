@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::clock::Clock;
 use crate::command::ScheduleDefinition;
 use crate::limits::{
     FIRING_RETRY_MS_MAX, FIRING_RETRY_MS_MIN, FIRING_RETRY_MS_PER_SCHEDULE, FIRINGS_HELD_MAX, FIRINGS_MAX,
@@ -10,6 +9,7 @@ use crate::limits::{
 };
 use crate::record::{FiringProblem, FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
 use crate::recurrence::{TimeZoneDatabase, Timetable, jitter, next_due, parse_timetable};
+use crate::state::clock::Clock;
 use crate::store::{Store, Table, WriteExt, key};
 
 /// The maximum number of messages that are tracked for the overlap policy. Repeated manual triggers could otherwise
@@ -28,7 +28,7 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn new(id: u64, row: ScheduleRecord, zones: Arc<TimeZoneDatabase>) -> Schedule {
+    pub(in crate::state) fn new(id: u64, row: ScheduleRecord, zones: Arc<TimeZoneDatabase>) -> Schedule {
         Schedule { id, row, zones, timetable: OnceLock::new() }
     }
 
