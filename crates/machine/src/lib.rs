@@ -91,11 +91,11 @@ pub use reply::{
     Skipped, TimeSet,
 };
 pub use restore::{bootstrap_namespace, read_recovery_point_ms, rebootstrap};
-pub use state::catalog::{Catalog, read_catalog};
 pub use state::last_failures::LastFailure;
 pub use state::message_records::{read_delivered, read_message};
 pub use state::messages::MessageState;
 pub use state::meta::read_time_ms;
+pub use state::system::catalog::{Catalog, read_catalog};
 pub use store::digest::{DigestBuilder, StateDigest};
 pub use store::error::StoreError;
 pub use store::memory::MemoryStore;

@@ -27,9 +27,7 @@ mod outboxes;
 mod topology;
 mod policies;
 mod schedules;
-pub(crate) mod catalog;
-mod users;
-mod console_sessions;
+pub(crate) mod system;
 mod write_grants;
 mod recall_patterns;
 pub(crate) mod versions;
@@ -43,9 +41,7 @@ use std::sync::Arc;
 use crate::record::{ConsumerRecord, LeaseRunRecord, ScheduleRecord};
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, decode, key, malformed};
 
-pub(crate) use catalog::{Catalog, read_catalog};
 pub(crate) use clock::Clock;
-pub(crate) use console_sessions::ConsoleSessions;
 pub(crate) use consumer::{Availability, Consumer};
 pub(crate) use consumers::{ConsumerHandler, Consumers};
 pub(crate) use contents::{Contents, Entry, Hints, IdPage, IndexRow, scan_index};
@@ -72,10 +68,12 @@ pub(crate) use recall_patterns::RecallPatterns;
 pub(crate) use schedules::active_tzdb::ActiveTzdb;
 pub(crate) use schedules::schedule::Schedule;
 pub(crate) use schedules::{ScheduleHandler, Schedules};
+pub(crate) use system::catalog::{Catalog, read_catalog};
+pub(crate) use system::console_sessions::ConsoleSessions;
+pub(crate) use system::users::Users;
 pub(crate) use timers::{TimerRow, Timers};
 pub(crate) use topology::{Exchange, Topology};
 pub(crate) use user_quotas::{Resource, UserQuotas};
-pub(crate) use users::Users;
 pub(crate) use write_grants::WriteGrants;
 
 /// The state of one namespace.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::catalog::Catalog;
-use super::meta::Meta;
 use crate::command::{
     AuthMethods, DEFAULT_NAMESPACE, ExternalIdentity, Permission, PutUser, PutUserWhen, SyncExternalUser,
 };
 use crate::limits::{NAMESPACE_PERMISSIONS_MAX, USERS_MAX};
 use crate::record::UserRecord;
 use crate::refusal::Refusal;
+use crate::state::meta::Meta;
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, WriteExt, decode};
 
 /// All users, by name. The map is empty except in the system Raft group.
