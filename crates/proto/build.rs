@@ -65,7 +65,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Generates `with_operations!`, which passes the signature of each RPC of the client API to another macro.
+/// Generates the call of `operations!` in `src/api/operation.rs`, with the signature of each RPC of the client API.
 fn operations_macro(descriptors: &tonic_prost_build::FileDescriptorSet) -> String {
     let payload = |name: &str, is_stream: bool| {
         let name = name.replace(".dwell.v1.", "v1::");
@@ -79,8 +79,5 @@ fn operations_macro(descriptors: &tonic_prost_build::FileDescriptorSet) -> Strin
             rows.push(format!("{}.{}({request}) -> {response};", service.name(), method.name()));
         }
     }
-    format!(
-        "#[macro_export] macro_rules! with_operations {{ ($then:ident) => {{ $then! {{ {} }} }} }}",
-        rows.join("\n")
-    )
+    format!("operations! {{ {} }}", rows.join("\n"))
 }

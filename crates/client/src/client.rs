@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_api::{Broker, Operation};
+use dwell_proto::api::{Broker, Operation};
 use dwell_proto::{metadata, v1};
 use parking_lot::Mutex;
 use tonic::metadata::MetadataValue;

@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use dwell_api::MESSAGE_BYTES_MAX;
+use dwell_proto::api::MESSAGE_BYTES_MAX;
 use dwell_proto::v1;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;

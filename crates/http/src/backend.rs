@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dwell_api::Broker;
+use dwell_proto::api::Broker;
 use dwell_transport::Remote;
 use futures::future::BoxFuture;
 use http::HeaderValue;

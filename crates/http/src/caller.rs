@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_api::Operation;
+use dwell_proto::api::Operation;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata, v1};
 use futures::{Stream, TryStreamExt as _, stream};
 use http::header::AUTHORIZATION;

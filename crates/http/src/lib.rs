@@ -1,6 +1,6 @@
 //! The HTTP API, the monitoring routes of RabbitMQ's management API, and the web console.
 //!
-//! This crate is an adapter: it converts JSON requests to calls on a [`dwell_api::Broker`], which authorizes,
+//! This crate is an adapter: it converts JSON requests to calls on a [`dwell_proto::api::Broker`], which authorizes,
 //! validates and forwards them as it does for gRPC. A request passes through these steps:
 //!
 //! 1. `browser_policy` rejects foreign hosts and origins.

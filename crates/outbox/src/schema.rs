@@ -1,6 +1,6 @@
 //! The outbox's tables and functions, and the SQL that creates or upgrades them.
 
-use dwell_api::reserved_headers::{self, DELAYS, DUE_TIMES, X_DELAY};
+use dwell_proto::api::reserved_headers::{self, DELAYS, DUE_TIMES, X_DELAY};
 
 use crate::database::Database;
 use crate::error::{Error, SUPERSEDED};

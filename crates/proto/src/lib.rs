@@ -1,4 +1,4 @@
-//! Dwell's gRPC API and peer protocol, generated from `proto/`.
+//! Dwell's gRPC API and peer protocol, generated from `proto/`, and the typed broker interface in [`api`].
 //!
 //! Byte fields use [`bytes::Bytes`], so message bodies pass through a node without being copied.
 #![allow(missing_docs, reason = "generated code is documented in the .proto files")]
@@ -13,10 +13,10 @@ pub mod request;
 pub mod settings;
 pub mod trace_context;
 pub mod failure_limits;
+#[warn(missing_docs)]
+pub mod api;
 
 pub use request::FILE_DESCRIPTOR_SET;
-
-include!(concat!(env!("OUT_DIR"), "/operations.rs"));
 
 /// The node-to-node protocol, `dwell.peer.v1`.
 pub mod peer {

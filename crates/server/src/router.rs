@@ -4,8 +4,8 @@
 //! [`target`] Raft group. The call then runs on a [`LocalBroker`](crate::broker::local::LocalBroker) or is
 //! [forwarded](forward) to the leader. It is aborted if its [`permit`] is revoked.
 //!
-//! [`node_broker`] exposes this pipeline as a [`dwell_api::Broker`]. The gRPC front end uses the same pipeline, but
-//! decodes a request only if the call is accepted and runs on this node.
+//! [`node_broker`] exposes this pipeline as a [`dwell_proto::api::Broker`]. The gRPC front end uses the same pipeline,
+//! but decodes a request only if the call is accepted and runs on this node.
 
 pub mod admit;
 pub mod call;

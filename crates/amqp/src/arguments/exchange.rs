@@ -1,7 +1,7 @@
 //! Exchange types and their arguments: `alternate-exchange`, `x-delayed-type`, `hash-header` and `hash-property`.
 
-use dwell_api::reserved_names::standard_exchange;
 use dwell_client::{ExchangeKind, ExchangeSettings, HashProperty};
+use dwell_proto::api::reserved_names::standard_exchange;
 
 use super::reader::{Arguments, text_argument};
 use crate::codec::Table;

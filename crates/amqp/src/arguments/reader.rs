@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use dwell_api::reserved_headers::is_extension;
+pub use dwell_proto::api::reserved_headers::is_extension;
 
 use crate::codec::{Table, Value};
 use crate::error::{Code, Failure};

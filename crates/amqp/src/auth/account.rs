@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use dwell_api::Broker;
 use dwell_client::{Client, ClientOptions, Error, Publisher, PublisherOptions, Token};
+use dwell_proto::api::Broker;
 use dwell_transport::{CertificateName, Remote};
 use parking_lot::Mutex;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dwell_api::reserved_names::reply_queue;
 use dwell_client::{Client, Error, ExclusiveOwner, Filter, MessageState, Queue, QueueSettings, Selection};
+use dwell_proto::api::reserved_names::reply_queue;
 use tokio::time::{Instant, sleep};
 
 use super::exclusive_queues;

@@ -2,8 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use dwell_api::reserved_headers::{DELAYS, DUE_TIMES, X_DELAY};
 use dwell_client::PublishMessage;
+pub use dwell_proto::api::reserved_headers::{DELAYS, DUE_TIMES, X_DELAY};
 
 use crate::arguments::reader::DURATION_MS_MAX;
 use crate::codec::{Table, Value};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dwell_api::reserved_headers;
 use dwell_client::{HeaderType, Message, PublishMessage};
+use dwell_proto::api::reserved_headers;
 
 use super::delay::{DELAYS, Delay, X_DELAY, relative_ms, x_delay_ms};
 use super::job_headers::JobHeaders;

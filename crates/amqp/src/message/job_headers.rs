@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use dwell_api::reserved_headers::{GROUP, MAX_WAIT, ON_CONFLICT};
 use dwell_client::{ConflictAction, PublishMessage};
+use dwell_proto::api::reserved_headers::{GROUP, MAX_WAIT, ON_CONFLICT};
 
 use super::delay::{Delay, rounded_up};
 use crate::arguments::reader::DURATION_MS_MAX;

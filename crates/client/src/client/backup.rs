@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dwell_api::MessageStream;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use dwell_proto::v1::create_backup_response::Part;
 use futures::future::join_all;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dwell_api::MessageStream;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1::restore_namespace_request::Part;
 use dwell_proto::{DEFAULT_NAMESPACE, v1};
 use futures::{Stream, StreamExt as _, stream};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dwell_api::{Broker, Operation};
+use dwell_proto::api::{Broker, Operation};
 use dwell_proto::metadata;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dwell_api::Broker;
+use dwell_proto::api::Broker;
 use dwell_transport::{FRAME_BYTES_MAX, LIBRARY_PING_TIMEOUT, Link, Transport, watched};
 use futures::TryFutureExt as _;
 use parking_lot::Mutex;
@@ -150,7 +150,7 @@ impl Connections {
             .await
             .map_err(|_| format!("{address}: no connection within {:?}", self.connect_timeout))?;
         let channel = channel.map_err(|error| AttemptError::of_connection(address, &error))?;
-        Ok(dwell_api::over_grpc(Arc::new(move |request| Box::pin(channel.clone().oneshot(request).err_into()))))
+        Ok(dwell_proto::api::over_grpc(Arc::new(move |request| Box::pin(channel.clone().oneshot(request).err_into()))))
     }
 
     /// Removes a broken connection from the pool, unless a newer one has already replaced it.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_api::Operation;
+use dwell_proto::api::Operation;
 use dwell_proto::{metadata, v1};
 use futures::FutureExt as _;
 use tokio::time::Instant;

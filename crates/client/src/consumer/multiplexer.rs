@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dwell_api::MessageStream;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;

@@ -1,7 +1,7 @@
 //! Recalling, rescheduling, retrying and moving all messages that match a filter.
 
 use axum::response::{IntoResponse as _, Response};
-use dwell_api::{MessageStream, Operation};
+use dwell_proto::api::{MessageStream, Operation};
 use dwell_proto::v1;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};

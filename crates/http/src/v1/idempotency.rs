@@ -7,7 +7,7 @@
 //! rejected, so at most one request per key takes effect, even if retries race.
 
 use axum::extract::FromRequestParts;
-use dwell_api::Operation;
+use dwell_proto::api::Operation;
 use dwell_proto::v1;
 use http::request::Parts;
 use utoipa::IntoParams;

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
-use dwell_api::MessageStream;
+use dwell_proto::api::MessageStream;
 use futures::stream;
 use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};

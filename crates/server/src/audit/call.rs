@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use dwell_api::{MessageStream, Operation as _, Payload};
+use dwell_proto::api::{MessageStream, Operation as _, Payload};
 use dwell_proto::v1;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -287,7 +287,7 @@ impl Drop for Call {
 mod tests {
     use std::time::Duration;
 
-    use dwell_api::Operation;
+    use dwell_proto::api::Operation;
     use dwell_proto::v1::ErrorReason;
 
     use super::*;

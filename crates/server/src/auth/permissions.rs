@@ -2,9 +2,9 @@
 
 use std::cell::OnceCell;
 
-use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_reply_queue_of};
 use dwell_machine::{DEFAULT_EXCHANGE_ALIAS, Permission, UserRecord};
 use dwell_proto::DEFAULT_NAMESPACE;
+use dwell_proto::api::reserved_names::{REPLY_QUEUE_PREFIX, is_reply_queue_of};
 
 use super::node_identity::{MEMBERSHIP_USER, NODE_PERMISSION, NODE_USER};
 use super::patterns::{Pattern, Patterns};
@@ -165,7 +165,7 @@ mod tests {
         let permission = Permission { view: ".*".into(), browse: ".*".into(), ..Permission::default() };
         let user = UserRecord { name: "ada".into(), permission, ..UserRecord::default() };
         for owner in ["ada", "bob"] {
-            let name = dwell_api::reserved_names::reply_queue(owner, "1");
+            let name = dwell_proto::api::reserved_names::reply_queue(owner, "1");
             for kind in [Requirement::DeclareReplyQueue, Requirement::Read, Requirement::Browse, Requirement::List] {
                 assert!(!may(&user, "default", kind(&name)), "{}", kind(&name));
             }

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use dwell_api::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_machine::DEFAULT_EXCHANGE_ALIAS;
 use dwell_machine::limits::NAME_BYTES_MAX;
+use dwell_proto::api::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_proto::v1::binding::Destination;
 use dwell_proto::{externalscaler, v1};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dwell_api::{MessageStream, Operation};
+use dwell_proto::api::{MessageStream, Operation};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use prost::Name;

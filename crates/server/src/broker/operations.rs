@@ -3,8 +3,8 @@
 //! The server does not compile unless every RPC of `dwell.v1` has a row here. The handlers of list requests also filter
 //! their results by [`List`].
 
-use dwell_api::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
-use dwell_api::{MessageStream, Operation as _};
+use dwell_proto::api::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
+use dwell_proto::api::{MessageStream, Operation as _};
 use dwell_proto::v1;
 
 use crate::audit::Class;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dwell_api::{MessageStream, Payload};
 use dwell_consensus::raft::leader_lease::LeaderLease;
 use dwell_machine::Delivery;
 use dwell_pools::transit::Progress;
 use dwell_pools::{Admission, Flow, Reservation, TransferError, Transferred};
+use dwell_proto::api::{MessageStream, Payload};
 use dwell_proto::metadata;
 use dwell_proto::v1::ErrorReason;
 use prost::Message;

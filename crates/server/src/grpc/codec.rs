@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use dwell_api::{MessageStream, Payload};
+use dwell_proto::api::{MessageStream, Payload};
 use dwell_proto::metadata;
 use dwell_proto::request::RequestCodec;
 use dwell_proto::v1::ErrorReason;

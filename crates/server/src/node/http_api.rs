@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use dwell_api::Broker;
 use dwell_http::{
     Account, Backend, DEFAULT_PORT, Options, Permissions, Reservation, Server, SessionStore, SingleSignOn,
 };
+use dwell_proto::api::Broker;
 use dwell_transport::{Incoming, Remote, Transport};
 use futures::future::{BoxFuture, OptionFuture};
 use http::header::AUTHORIZATION;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dwell_api::Broker;
+use dwell_proto::api::Broker;
 use dwell_proto::v1;
 use futures::future::BoxFuture;
 use tokio::sync::watch;

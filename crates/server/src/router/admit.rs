@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use dwell_api::MessageStream;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_pools::Share;
+use dwell_proto::api::MessageStream;
 use dwell_proto::metadata;
 use dwell_transport::{Remote, Transport, TrustedProxies};
 use futures::{Stream, StreamExt as _};

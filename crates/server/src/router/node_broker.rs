@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
-use dwell_api::{MessageStream, Payload, ResponseFuture, Serve};
+use dwell_proto::api::{MessageStream, Payload, ResponseFuture, Serve};
 use dwell_proto::metadata::FORWARDED_FOR;
 use dwell_proto::v1::ErrorReason;
 use dwell_transport::{Remote, WriteGate};
@@ -28,7 +28,7 @@ use crate::router::admit::{ActingUser, Admitted, Router, holding};
 use crate::router::call::{Call, RequestLimit};
 use crate::status::unavailable;
 
-/// A [`dwell_api::Broker`] for a single client. It either executes calls locally or forwards them to the leader.
+/// A [`dwell_proto::api::Broker`] for a single client. It either executes calls locally or forwards them to the leader.
 #[derive(Clone)]
 pub struct NodeBroker {
     router: Arc<Router>,
@@ -85,9 +85,9 @@ impl NodeBroker {
     }
 
     /// Returns a broker that forwards this call to the leader.
-    fn leader(self, admitted: Admitted) -> Arc<dyn dwell_api::Broker> {
+    fn leader(self, admitted: Admitted) -> Arc<dyn dwell_proto::api::Broker> {
         let admitted = Arc::new(admitted);
-        dwell_api::over_grpc(Arc::new(move |request| {
+        dwell_proto::api::over_grpc(Arc::new(move |request| {
             let (router, admitted) = (self.router.clone(), admitted.clone());
             let (frames, open) = cancellable(MessageStream::new(BodyStream::new(request.into_body())));
             let requests = Body::new(StreamBody::new(admitted.permit.guard_requests(frames)));

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use dwell_api::MessageStream;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::types::GroupId;
+use dwell_proto::api::MessageStream;
 use futures::future::OptionFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use tonic::{Code, Status};

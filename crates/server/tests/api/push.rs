@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use dwell_api::Operation;
+use dwell_proto::api::Operation;
 use dwell_proto::v1;
 use dwell_server::{PushError, PushTask, Pusher, UrlProblem};
 use futures::future::BoxFuture;

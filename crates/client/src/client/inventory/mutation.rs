@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use dwell_api::{MessageStream, Operation};
+use dwell_proto::api::{MessageStream, Operation};
 use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::{self, MutationOutcome};
 use futures::{Stream, StreamExt};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::identity::ClusterId;
 use dwell_consensus::maintenance::backup::{BackupError, Export, STALL_LIMIT, export};
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use dwell_proto::v1::create_backup_response::Part;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};

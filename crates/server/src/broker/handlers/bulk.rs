@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use bytes::Bytes;
-use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
     BulkCounts, Command, DryRun, Filter, ForgetHistory, MoveMatching, MutateMatching, Mutation, Refusal, Reply,
     Reschedule, ScanStart, SearchPurpose,
 };
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

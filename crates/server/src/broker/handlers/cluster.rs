@@ -4,12 +4,12 @@ mod scrub;
 
 use std::time::Duration;
 
-use dwell_api::MessageStream;
 use dwell_consensus::clock::{ClockMode, ClockStatus, ClusterClock};
 use dwell_consensus::group::Consistency;
 use dwell_consensus::identity::ClusterId;
 use dwell_consensus::peer::announcer::Announcer;
 use dwell_machine::{Command, Machine};
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use dwell_storage::data_directory::Space;
 

@@ -15,12 +15,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_api::MessageStream;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_consensus::types::NodeId;
 use dwell_machine::{CloseReason, Reply};
 use dwell_pools::transit::Transit;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use dwell_proto::v1::ErrorReason;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;

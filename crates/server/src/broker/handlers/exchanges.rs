@@ -1,10 +1,10 @@
 //! Exchange and binding operations.
 
-use dwell_api::reserved_names::{is_standard_declaration, standard_exchange};
 use dwell_machine::{
     Binding, Command, DeleteExchange, DestinationKind, ExchangeView, Inspector, Machine, Problem, Refusal, Reply,
     Unbind, holding_queue,
 };
+use dwell_proto::api::reserved_names::{is_standard_declaration, standard_exchange};
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
 use prost::Message as _;

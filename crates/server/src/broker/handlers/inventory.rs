@@ -9,12 +9,12 @@ mod job_history;
 mod search;
 mod timeline;
 
-use dwell_api::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_machine::{ExpireNow, Lookup, Mutation, Recall, Refusal, Retry};
 use dwell_pools::Shares;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 
 use super::deliveries::stored_message_to_proto;

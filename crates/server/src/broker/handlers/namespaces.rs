@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use dwell_api::MessageStream;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId};
 use dwell_machine::{BootstrapNode, Catalog, Command, CreateNamespace, DrainNode, NamespaceRecord, Reply};
 use dwell_placement::{NodeState, check_capacity, place};
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1::restore_namespace_request::Part;
 use dwell_proto::{DEFAULT_NAMESPACE, v1};
 use tokio::time::Instant;

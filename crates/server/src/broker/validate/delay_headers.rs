@@ -3,8 +3,8 @@
 //! Only the AMQP gateway turns these headers into a due time. A message that has one without such a time would be
 //! delivered early, so it is refused.
 
-use dwell_api::delay_headers::{self, Unsatisfied};
-use dwell_api::reserved_headers;
+use dwell_proto::api::delay_headers::{self, Unsatisfied};
+use dwell_proto::api::reserved_headers;
 use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
 
@@ -37,7 +37,7 @@ pub fn check(message: &mut v1::Message, visible: Option<Visible>, now_ms: u64) -
 
 #[cfg(test)]
 mod tests {
-    use dwell_api::reserved_headers::{DELAYS, DUE_TIMES, X_DELAY};
+    use dwell_proto::api::reserved_headers::{DELAYS, DUE_TIMES, X_DELAY};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_api::MessageStream;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1::{self, ErrorReason};
 use futures::StreamExt as _;
 use futures::stream;

@@ -1,6 +1,6 @@
 //! Reads a stream's requests, and responds to them when they complete.
 
-use dwell_api::MessageStream;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1::consume_request::Request as ConsumerRequest;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
 use dwell_proto::{metadata, v1};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dwell_api::Operation;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_machine::{Command, Mutation, ProducerSequence, Publish, Recall, Reply, Transact};
 use dwell_pools::Share;
+use dwell_proto::api::Operation;
 use dwell_proto::v1;
 use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::batched_result::Outcome;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dwell_api::MessageStream;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{ErrorGroup, ErrorScan, Refusal};
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

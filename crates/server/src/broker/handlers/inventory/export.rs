@@ -1,7 +1,7 @@
 //! Converts stored messages into the requests that would publish them again.
 
-use dwell_api::delay_headers;
 use dwell_machine::{Exported, Omission, PublishMessage};
+use dwell_proto::api::delay_headers;
 use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
 

@@ -1,8 +1,8 @@
 //! Streams the progress and the first matches of a search.
 
-use dwell_api::MessageStream;
 use dwell_consensus::group::Group;
 use dwell_machine::{Counts, MessageState};
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -3,10 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use dwell_api::MessageStream;
 use dwell_consensus::proposer::{Pipeline, ProposeError};
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_machine::Reply;
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1::publish_stream_response::Outcome;
 use dwell_proto::v1::{self, ErrorReason};
 use futures::future::{Either, Fuse, FusedFuture as _};

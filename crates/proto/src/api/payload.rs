@@ -5,11 +5,12 @@ use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use dwell_proto::v1::ErrorReason;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use prost::Name;
 use tonic::Status;
+
+use crate::v1::ErrorReason;
 
 /// A stream of requests or responses. `None` closes the stream cleanly; an error aborts it.
 ///

@@ -1,7 +1,8 @@
 //! The `amq.*` names that have their own access rules: standard exchanges and direct reply-to queues.
 
-use dwell_proto::v1::{DeclareExchangeRequest, ExchangeKind};
 use sha2::{Digest as _, Sha256};
+
+use crate::v1::{DeclareExchangeRequest, ExchangeKind};
 
 /// The prefix of the queues that hold direct replies.
 pub const REPLY_QUEUE_PREFIX: &str = "amq.rabbitmq.reply-to.";

@@ -2,11 +2,11 @@
 
 use std::fmt::Debug;
 
-use dwell_proto::v1;
 use futures::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
-use crate::payload::{MessageStream, Payload};
+use super::payload::{MessageStream, Payload};
+use crate::v1;
 
 /// A future that resolves to the response to a request. Dropping the future cancels the request.
 pub type ResponseFuture<'a, O> = BoxFuture<'a, Result<Response<<O as Operation>::Response>, Status>>;
@@ -49,4 +49,4 @@ macro_rules! operations {
     };
 }
 
-dwell_proto::with_operations!(operations);
+include!(concat!(env!("OUT_DIR"), "/operations.rs"));

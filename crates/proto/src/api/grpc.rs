@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use dwell_proto::request::RequestCodec;
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt as _};
 use http::uri::PathAndQuery;
@@ -14,8 +13,9 @@ use tonic::client::Grpc;
 use tonic::{Request, Response};
 use tower::{BoxError, Service};
 
-use crate::operation::{Broker, Operation, ResponseFuture, Serve};
-use crate::payload::{MessageStream, Payload};
+use super::operation::{Broker, Operation, ResponseFuture, Serve};
+use super::payload::{MessageStream, Payload};
+use crate::request::RequestCodec;
 
 /// The maximum size of a request or response. Servers apply their own limit to requests, 32 MiB by default.
 pub const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;

@@ -1,7 +1,7 @@
 //! The typed broker interface.
 //!
 //! A [`Broker`] can execute every [`Operation`] of the client API. Requests and responses are the generated `dwell.v1`
-//! structs. Credentials and the namespace are passed in the request's [metadata](dwell_proto::metadata). The broker is
+//! structs. Credentials and the namespace are passed in the request's [metadata](crate::metadata). The broker is
 //! responsible for authentication, authorization, validation and admission control. The caller, `dwell-client`, is
 //! responsible for retries.
 //!

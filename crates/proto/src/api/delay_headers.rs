@@ -3,10 +3,9 @@
 //! Any due time satisfies a header with a delay, because the server cannot know when the wait began. A front end that
 //! does know must therefore call [`unsatisfied`] with the length of the wait.
 
-use dwell_proto::v1;
-use dwell_proto::v1::timing::Visible;
-
-use crate::reserved_headers::{DELAYS, DUE_TIMES, X_DELAY, normalized};
+use super::reserved_headers::{DELAYS, DUE_TIMES, X_DELAY, normalized};
+use crate::v1;
+use crate::v1::timing::Visible;
 
 /// A header that asks for a longer wait than its message has.
 #[derive(Debug, PartialEq, Eq)]
