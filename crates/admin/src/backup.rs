@@ -75,7 +75,8 @@ pub async fn create(
         Some(name) => name != DEFAULT_NAMESPACE || !namespaces(cluster).await?.is_empty(),
         None => false,
     };
-    let (cluster_id, recovery_point_ms) = (transfer.cluster_id.unwrap_or_default(), transfer.recovery_point_ms);
+    let cluster_id = transfer.cluster_id.unwrap_or_default();
+    let recovery_point_ms = transfer.recovery_point_ms;
     let paused_as_of_ms = transfer.paused_as_of_ms;
     let backup = Backup { id: String::new(), cluster_id, recovery_point_ms, bases, is_partial, paused_as_of_ms };
     let backup = repository.commit_backup(transfer.writer, backup).await?;
@@ -201,7 +202,8 @@ impl Transfer<'_> {
     fn report_progress(&mut self, name: &str) {
         if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
             self.reported_at = Instant::now();
-            let (read, sent) = (ByteSize(self.bytes_read), ByteSize(self.repository.transferred().sent_bytes));
+            let read = ByteSize(self.bytes_read);
+            let sent = ByteSize(self.repository.transferred().sent_bytes);
             self.report.notice(&format!("{read} read, {sent} sent; copying namespace `{name}`"));
         }
     }
