@@ -158,7 +158,8 @@ impl Connection {
             supports_auth_failure_close: false,
             supports_blocked: false,
         };
-        let (channels, stopping_channels) = (HashMap::new(), HashSet::new());
+        let channels = HashMap::new();
+        let stopping_channels = HashSet::new();
         let connection = Connection {
             stage: Stage::Starting,
             terms,

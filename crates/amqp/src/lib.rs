@@ -113,7 +113,8 @@ impl Gateway {
         registry: &Registry,
         stopping: CancellationToken,
     ) -> Result<Gateway, prometheus::Error> {
-        let (limits, metrics) = (PublishLimits::default(), Metrics::register(registry)?);
+        let limits = PublishLimits::default();
+        let metrics = Metrics::register(registry)?;
         let (_, is_removed) = watch::channel(false);
         Ok(Gateway { options, limits, unacked_bytes_max: UNACKED_BYTES_DEFAULT, metrics, stopping, is_removed })
     }
@@ -158,7 +159,8 @@ impl Gateway {
 
 async fn serve_all(mut incoming: Incoming, shared: Arc<Shared>, stopping: CancellationToken) {
     let mut sessions = JoinSet::new();
-    let (mut is_removed, mut closing) = (shared.is_removed.clone(), stopping.child_token());
+    let mut is_removed = shared.is_removed.clone();
+    let mut closing = stopping.child_token();
     loop {
         if *is_removed.borrow_and_update() {
             closing.cancel();

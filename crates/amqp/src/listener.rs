@@ -17,7 +17,8 @@ pub const DEFAULT_PORT: u16 = 5672;
 /// Fails if either address is in use. Listening on only the other one would split the clients of `localhost` between
 /// two brokers.
 pub async fn listen_on_loopback(transport: &dyn Transport, port: u16) -> io::Result<(Incoming, Vec<SocketAddr>)> {
-    let (ipv4, ipv6) = (SocketAddr::from((Ipv4Addr::LOCALHOST, port)), SocketAddr::from((Ipv6Addr::LOCALHOST, port)));
+    let ipv4 = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let ipv6 = SocketAddr::from((Ipv6Addr::LOCALHOST, port));
     let first = transport.listen(ipv4).await?;
     match transport.listen(ipv6).await {
         Ok(second) => Ok((futures::stream::select(first, second).boxed(), vec![ipv4, ipv6])),

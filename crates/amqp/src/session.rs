@@ -149,7 +149,8 @@ struct OpenVhost {
 
 /// Serves a connection until either side closes it.
 pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: CancellationToken) {
-    let (from, labels) = (socket.remote().address, socket.remote().labels.clone());
+    let from = socket.remote().address;
+    let labels = socket.remote().labels.clone();
     let certificate = socket.remote().certificate.clone().filter(|_| shared.accepts_certificates);
     let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket, &shared.version_warnings));
     match stopping.run_until_cancelled(greeting).await {
@@ -160,7 +161,8 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: Cancellati
     }
     let (reader, writer) = tokio::io::split(socket);
     let (sender, chunks) = mpsc::channel(CHUNKS);
-    let (heartbeat_s, written_bytes) = (Arc::new(AtomicU16::new(0)), Arc::new(AtomicUsize::new(0)));
+    let heartbeat_s = Arc::new(AtomicU16::new(0));
+    let written_bytes = Arc::new(AtomicUsize::new(0));
     let writing = tokio::spawn(write(writer, chunks, heartbeat_s.clone(), written_bytes.clone(), stopping.clone()));
     let mechanisms = if certificate.is_some() { MECHANISMS_WITH_CERTIFICATE } else { MECHANISMS };
     let (connection, first) = Connection::new(shared.server_properties.clone(), mechanisms, shared.body_bytes_max);
@@ -192,8 +194,10 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: Cancellati
         has_framing_error: false,
         capacity: Arc::new(Semaphore::new(WAITING_KIB)),
     };
-    let (mut reader, stopping) = (Reader::new(reader), session.stopping.clone());
-    let (abort, should_flush) = (writing.abort_handle(), session.run(&mut reader).await);
+    let mut reader = Reader::new(reader);
+    let stopping = session.stopping.clone();
+    let abort = writing.abort_handle();
+    let should_flush = session.run(&mut reader).await;
     drop(session);
     // Do not keep waiting for a client that has disconnected or stopped reading.
     if should_flush {
@@ -316,7 +320,8 @@ impl Session {
         while self.needs_memory.is_none() {
             match read_frame(buffer, self.connection.incoming_frame_bytes_max()) {
                 Ok(Some(frame)) => {
-                    let (number, kind) = (frame.channel, frame.kind);
+                    let number = frame.channel;
+                    let kind = frame.kind;
                     self.connection.take(frame, &mut self.events);
                     self.account_for(number, kind);
                 }
@@ -361,7 +366,8 @@ impl Session {
     /// begins. Returns `false` if the client has disconnected.
     async fn wait_for_memory(&mut self, number: u16) -> bool {
         self.start_blocked_notifier();
-        let (socket, stopping) = (self.socket.clone(), self.stopping.clone());
+        let socket = self.socket.clone();
+        let stopping = self.stopping.clone();
         tokio::select! {
             _ = stopping.run_until_cancelled(self.reserve(number)) => {}
             () = socket.closed() => return false,

@@ -178,8 +178,10 @@ macro_rules! ours {
 #[rustfmt::skip]
 #[allow(clippy::too_many_lines, reason = "a table of test cases")]
 fn methods([a, b, c, d, e]: [bool; 5], number: u64, arguments: &FieldTable) -> Vec<(AMQPClass, Method)> {
-    let (long, short) = ((number >> 16) as u32, number as u16);
-    let (their, our) = (|| arguments.clone(), || our_table(arguments));
+    let long = (number >> 16) as u32;
+    let short = number as u16;
+    let their = || arguments.clone();
+    let our = || our_table(arguments);
     vec![
         (theirs!(Connection connection::StartOk { client_properties: their(), mechanism: "m", response: "r", locale: "l" }),
             ours!(Method::StartOk { client: our(), mechanism: "m", response: "r" })),
@@ -231,7 +233,8 @@ fn methods([a, b, c, d, e]: [bool; 5], number: u64, arguments: &FieldTable) -> V
 
 #[rustfmt::skip]
 fn replies(bit: bool, number: u64) -> Vec<(Reply, AMQPClass)> {
-    let (long, short) = ((number >> 16) as u32, number as u16);
+    let long = (number >> 16) as u32;
+    let short = number as u16;
     let closed = || Closed { code: short, text: "t".into(), cause: MethodId { class: 60, method: 40 } };
     let delivered = || Delivered { tag: number, redelivered: bit, exchange: "x".into(), routing_key: "k".into() };
     vec![

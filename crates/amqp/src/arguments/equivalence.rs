@@ -26,7 +26,8 @@ type Term = (&'static str, Option<String>);
 /// Encodes the AMQP-only options of a queue as `NAME=VALUE` pairs, which are used to detect conflicting redeclarations.
 pub fn queue_signature(flags: QueueFlags, arguments: &Table) -> String {
     // RabbitMQ ignores `durable` on exclusive queues, which never survive a restart.
-    let (durable, exclusive) = (flags.durable && !flags.exclusive, flags.exclusive);
+    let durable = flags.durable && !flags.exclusive;
+    let exclusive = flags.exclusive;
     let retry = text_argument(arguments, RETRY_TYPE).map(|kind| format!(" {RETRY_TYPE}={kind}"));
     format!("{EXCLUSIVE}={exclusive} durable={durable}{}", retry.unwrap_or_default())
 }
@@ -62,7 +63,8 @@ pub fn queue_mismatch(existing: &Queue, signature: &str, requested: &QueueSettin
     }
     let names = ["durable", RETRY_TYPE];
     let declared = existing.own_settings.as_ref().or(existing.settings.as_ref())?;
-    let (received, current) = (queue_terms(requested.values()), queue_terms(declared));
+    let received = queue_terms(requested.values());
+    let current = queue_terms(declared);
     let terms = signature_terms(&names, signature, &existing.declared_with).chain(received.into_iter().zip(current));
     let terms = terms.chain(extensions::terms(requested.values()).into_iter().zip(extensions::terms(declared)));
     // The type is compared last, because the cluster may have replaced it with the namespace's default queue type.
@@ -113,7 +115,8 @@ fn name_of<T: PartialEq>(choices: &[(&str, T)], value: &T) -> Option<String> {
 pub fn queue_terms(settings: &DeclaredQueueSettings) -> [Term; 15] {
     let time = |time_ms: i64| (time_ms > 0).then(|| time_ms.to_string());
     let count = |count: u64| (count > 0).then(|| count.to_string());
-    let (letter, backoff) = (settings.dead_letter.as_ref(), settings.backoff);
+    let letter = settings.dead_letter.as_ref();
+    let backoff = settings.backoff;
     let amqp = settings.amqp.unwrap_or_default();
     let length = |limit: u64| if limit == 1 && amqp.zero_length { Some(0.to_string()) } else { count(limit) };
     let is_limited = settings.messages_max > 0 || settings.ready_bytes_max > 0;
@@ -151,8 +154,8 @@ mod tests {
         requested: (QueueFlags, &QueueSettings),
     ) -> Option<String> {
         let signature = |flags| queue_signature(flags, &Table::default());
-        let (declared_with, settings) =
-            (existing.0.map(signature).unwrap_or_default(), Some(existing.1.values().clone()));
+        let declared_with = existing.0.map(signature).unwrap_or_default();
+        let settings = Some(existing.1.values().clone());
         let queue = Queue { name: "q".into(), declared_with, settings, ..Queue::default() };
         queue_mismatch(&queue, &signature(requested.0), requested.1).map(|failure| failure.in_vhost("/").closed().text)
     }
@@ -166,7 +169,8 @@ mod tests {
 
     #[test]
     fn mismatch_reports_both_values() {
-        let (plain, short) = (QueueSettings::default(), QueueSettings::default().message_ttl(Duration::from_secs(1)));
+        let plain = QueueSettings::default();
+        let short = QueueSettings::default().message_ttl(Duration::from_secs(1));
         assert_eq!(
             reported((Some(DURABLE), &short), (DURABLE, &plain)).unwrap(),
             "PRECONDITION_FAILED - inequivalent arg 'x-message-ttl' for queue 'q' in vhost '/': received none but current is '1000'"

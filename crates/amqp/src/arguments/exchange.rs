@@ -49,7 +49,8 @@ pub fn exchange_settings(
 }
 
 fn consistent_hash_settings(arguments: &Arguments<'_>) -> Result<ExchangeSettings, Failure> {
-    let (header, property) = (arguments.text("hash-header")?, arguments.text("hash-property")?);
+    let header = arguments.text("hash-header")?;
+    let property = arguments.text("hash-property")?;
     let property = match property.as_deref() {
         None => HashProperty::Unspecified,
         Some(_) if header.is_some() => {
@@ -107,7 +108,9 @@ mod tests {
             }
             exchange_settings("e", kind, ExchangeFlags::default(), &table.finish()).ok()
         };
-        let (kind, header, property) = ("x-consistent-hash", ("hash-header", "user"), ("hash-property", "timestamp"));
+        let kind = "x-consistent-hash";
+        let header = ("hash-header", "user");
+        let property = ("hash-property", "timestamp");
         let plain = ExchangeSettings::consistent_hash;
         assert_eq!(settings(kind, &[property]), Some(plain().hash_property(HashProperty::Timestamp)));
         let delayed = settings(DELAYED_MESSAGE, &[("x-delayed-type", kind), header]);

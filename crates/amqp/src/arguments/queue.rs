@@ -181,7 +181,8 @@ fn length_limits(
     overflow: Overflow,
 ) -> Result<QueueSettings, Failure> {
     let count = |name| Ok::<_, Failure>(arguments.integer(name, 0, i64::MAX)?.map(i64::cast_unsigned));
-    let (messages, bytes) = (count("x-max-length")?, count("x-max-length-bytes")?);
+    let messages = count("x-max-length")?;
+    let bytes = count("x-max-length-bytes")?;
     let settings = match messages {
         Some(messages) => settings.messages_max(messages.max(1)).limits_ready(true),
         None => settings,

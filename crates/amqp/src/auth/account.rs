@@ -130,7 +130,8 @@ impl Accounts {
         from: Option<SocketAddr>,
     ) -> Result<Arc<Account>, Error> {
         let client = |remote| self.client(remote, |options| options);
-        let (user, secret) = (certificate.name.clone(), Secret::Certificate(certificate.until));
+        let user = certificate.name.clone();
+        let secret = Secret::Certificate(certificate.until);
         let remote = Remote { address: from, certificate: Some(certificate), ..Remote::default() };
         self.enter(remote, client, |client| self.shared(user, secret, client)).await
     }

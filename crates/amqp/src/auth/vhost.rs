@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn namespace_connections_are_limited_and_released() {
         let vhost_connections = VhostConnections::default();
-        let (first, other) = (vhost_connections.take(2, 1).unwrap(), vhost_connections.take(3, 1).unwrap());
+        let first = vhost_connections.take(2, 1).unwrap();
+        let other = vhost_connections.take(3, 1).unwrap();
         assert!(vhost_connections.take(2, 1).is_none());
         assert!(vhost_connections.take(2, 0).is_some());
         drop(first);

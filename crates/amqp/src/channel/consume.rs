@@ -39,7 +39,8 @@ impl Channel {
             self.limit = limit(count);
         } else {
             // In RabbitMQ, setting the per-consumer limit also removes the channel's limit.
-            (self.prefetch, self.limit) = (count, UNLIMITED);
+            self.prefetch = count;
+            self.limit = UNLIMITED;
         }
         self.update_credit().await;
         Ok(())
@@ -67,7 +68,8 @@ impl Channel {
             (queue, client)
         };
         let source = Arc::new(SourceQueue::new(&queue, arguments));
-        let (queue, window) = (queue.name, self.credit_window(&source, no_ack));
+        let queue = queue.name;
+        let window = self.credit_window(&source, no_ack);
         let options = ConsumeOptions::default()
             .worker(&tag)
             .credit(window.credit())
@@ -96,7 +98,8 @@ impl Channel {
     fn credit_window(&self, source: &SourceQueue, no_ack: bool) -> CreditWindow {
         let (prefetch, channel_limit) =
             if no_ack { (UNLIMITED, UNLIMITED) } else { (limit(self.prefetch), self.limit) };
-        let (budget, account) = (&self.context.consumer_budget, &self.context.account);
+        let budget = &self.context.consumer_budget;
+        let account = &self.context.account;
         let burst = source
             .drops_backlog
             .then(|| budget.burst_credit(account.client.namespace(), &account.user, prefetch))
@@ -147,7 +150,8 @@ impl Channel {
     /// Handles `first`, and then any other consumer events that are ready. Fails if the login has expired or the
     /// cluster stays unavailable for too long.
     pub(super) async fn handle_consumer_events(&mut self, first: ConsumerEvent) -> Result<(), Failure> {
-        let (mut next, mut taken) = (Some(first), 0);
+        let mut next = Some(first);
+        let mut taken = 0;
         while let Some(event) = next {
             match event {
                 ConsumerEvent::Delivery(number, delivery) => {

@@ -258,7 +258,8 @@ impl Consumers {
         let number = self.find(tag)?;
         let entry = self.all.get_mut(&number)?;
         // Prevent `update_credit` from granting credit again.
-        (entry.window.prefetch, entry.window.credit) = (0, 0);
+        entry.window.prefetch = 0;
+        entry.window.credit = 0;
         // Ignore the error. If the consumer has closed, its delivery stream reports the cause.
         let _ = entry.consumer.cancel().await;
         Some(number)
@@ -288,7 +289,8 @@ mod tests {
     #[test]
     fn credit_follows_a_large_backlog_in_both_directions() {
         let mut window = CreditWindow::new(limit(0), UNLIMITED, None);
-        (window.seen, window.unacked) = (200_000, 200_000);
+        window.seen = 200_000;
+        window.unacked = 200_000;
         assert_eq!(window.change(UNLIMITED), Some(200_256));
         window.unacked = 0;
         assert_eq!(window.change(UNLIMITED), Some(256));
@@ -298,10 +300,12 @@ mod tests {
     fn unlimited_prefetch_grows_for_small_messages() {
         let mut window = CreditWindow::new(limit(0), UNLIMITED, None);
         assert_eq!(window.credit(), 16);
-        (window.seen, window.largest) = (16, 1024);
+        window.seen = 16;
+        window.largest = 1024;
         assert_eq!(window.change(UNLIMITED), Some(32), "credit should double after a full window");
         assert_eq!(window.change(UNLIMITED), None);
-        (window.seen, window.unacked) = (1000, 600);
+        window.seen = 1000;
+        window.unacked = 600;
         assert_eq!(window.change(UNLIMITED), Some(856));
         window.unacked = 650;
         assert_eq!(window.change(UNLIMITED), None, "the remaining credit should be sufficient");
@@ -318,7 +322,8 @@ mod tests {
     #[test]
     fn raising_the_channel_prefetch_grants_credit() {
         let mut window = CreditWindow::new(limit(0), 8, None);
-        (window.unacked, window.seen) = (8, 8);
+        window.unacked = 8;
+        window.seen = 8;
         assert_eq!((window.credit(), window.change(8), window.change(9)), (8, None, Some(9)));
     }
 
@@ -326,7 +331,8 @@ mod tests {
     fn credit_never_exceeds_the_prefetch_limit() {
         let mut window = CreditWindow::new(limit(5), UNLIMITED, None);
         assert_eq!(window.credit(), 5);
-        (window.seen, window.unacked) = (5, 5);
+        window.seen = 5;
+        window.unacked = 5;
         assert_eq!(window.change(UNLIMITED), None);
     }
 }

@@ -29,7 +29,8 @@ impl Channel {
         consumer: Option<u64>,
         no_ack: bool,
     ) {
-        let (tag, bytes) = (self.unacked.next_tag(), transfer::size_of(&delivery));
+        let tag = self.unacked.next_tag();
+        let bytes = transfer::size_of(&delivery);
         let delivery_count = source.delivery_count(&delivery);
         let is_buffered = delivery.omitted_bytes == 0 && self.outbox.try_reserve(&self.flow, bytes);
         if is_buffered {
@@ -41,8 +42,11 @@ impl Channel {
             self.outbox.start_transfer(self.flow.clone(), bytes, frames);
         }
         // Free the message contents. Only the lease is needed to ack, nack or reject the delivery.
-        (delivery.message, delivery.deaths) = (Message::default(), Vec::new());
-        (delivery.exchange, delivery.routing_key, delivery.group) = (String::new(), String::new(), String::new());
+        delivery.message = Message::default();
+        delivery.deaths = Vec::new();
+        delivery.exchange = String::new();
+        delivery.routing_key = String::new();
+        delivery.group = String::new();
         let deadline = source.timeout.map(|timeout| Instant::now() + timeout);
         let may_be_buffered = self.unacked.follows_another(delivery.handle.sequence);
         let held = UnackedDelivery { tag, delivery: Box::new(delivery), source, deadline, consumer, may_be_buffered };
@@ -96,7 +100,8 @@ impl Channel {
             // connection was lost.
             Err(TransferError::Closed) => {
                 self.unsettled.add_interrupted();
-                let (cause, unsettled) = (RequeueCause::ChannelClose, self.unsettled.total());
+                let cause = RequeueCause::ChannelClose;
+                let unsettled = self.unsettled.total();
                 self.settle_deliveries(vec![sending.held], Settlement::Abandon { cause, unsettled });
             }
             Err(error) => {

@@ -103,7 +103,8 @@ impl Channel {
             self.settlements.send_acks();
             let consumers = &mut self.consumers;
             // If the client stops reading, pause deliveries but keep processing its commands.
-            let (has_output, is_full) = (!self.outbox.is_empty(), self.outbox.is_full());
+            let has_output = !self.outbox.is_empty();
+            let is_full = self.outbox.is_full();
             tokio::select! {
                 advanced = self.outbox.advance(), if has_output => {
                     if let Some(result) = advanced? {

@@ -31,8 +31,8 @@ impl Channel {
     ) -> Result<(), Failure> {
         let exchange = strip_newlines(exchange);
         reject_default_exchange(&exchange)?;
-        let (settings, signature) =
-            (exchange_settings(&exchange, kind, flags, arguments)?, exchange_signature(kind, flags));
+        let settings = exchange_settings(&exchange, kind, flags, arguments)?;
+        let signature = exchange_signature(kind, flags);
         if exchange.starts_with(RESERVED_PREFIX) {
             self.require_exchange(&exchange).await.map_err(|failure| match failure.code {
                 Code::NotFound => {
@@ -48,13 +48,15 @@ impl Channel {
             // The standard exchanges are stored without a signature, so the cluster does not compare their flags.
             let standard = ExchangeFlags { durable: true, auto_delete: false, internal: existing.internal };
             let existing = Exchange { declared_with: exchange_signature(kind, standard), ..existing };
-            let (kind, alternate) = (existing.kind(), &existing.alternate);
+            let kind = existing.kind();
+            let alternate = &existing.alternate;
             if let Some(mismatch) = equivalence::exchange_mismatch(&existing, &signature, kind, alternate) {
                 return Err(mismatch);
             }
         }
         if let Err(error) = client.declare_exchange(&exchange, settings.declared_with(&signature)).await {
-            let (kind, alternate) = (exchange_kind(kind, arguments)?, alternate_exchange(&exchange, arguments)?);
+            let kind = exchange_kind(kind, arguments)?;
+            let alternate = alternate_exchange(&exchange, arguments)?;
             let existing =
                 if matches!(error, Error::AlreadyExists(_)) { client.find_exchange(&exchange).await? } else { None };
             let difference =

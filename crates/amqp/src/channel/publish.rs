@@ -37,7 +37,8 @@ impl Channel {
             return Box::pin(self.submit_mutation(PendingMutation { operation, queue: routing_key, properties })).await;
         }
         let (additional_keys, content) = inbound::additional_keys(self.resolve_reply_to(content)?)?;
-        let (mandatory, bytes) = (mandatory.then(|| Box::new(content.clone())), content.body.len());
+        let mandatory = mandatory.then(|| Box::new(content.clone()));
+        let bytes = content.body.len();
         let has_valid_destination = match exchange.as_str() {
             "" => std::iter::once(&routing_key).chain(&additional_keys).any(|queue| inbound::is_valid_name(queue)),
             exchange => inbound::is_valid_name(exchange),

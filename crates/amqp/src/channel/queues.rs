@@ -31,7 +31,8 @@ impl Channel {
         if queue == DIRECT_REPLY_TO {
             return Ok(Reply::QueueDeclared { queue, messages: 0, consumers: 1 });
         }
-        let (queue, client) = (self.resolve_queue_name(queue)?, &self.context.client());
+        let queue = self.resolve_queue_name(queue)?;
+        let client = &self.context.client();
         let existing = client.renew_queue(&queue).await.map_err(|error| queue_error(&queue, error))?;
         let existing = self.check_access(existing).await?.ok_or_else(|| not_found(&queue))?;
         Ok(self.declared(existing))
@@ -54,7 +55,8 @@ impl Channel {
             return Err(Failure::access_refused(reason));
         }
         let queue = if queue.is_empty() { server_name(arguments)? } else { queue };
-        let (settings, signature) = (queue_settings(&queue, flags, arguments)?, queue_signature(flags, arguments));
+        let settings = queue_settings(&queue, flags, arguments)?;
+        let signature = queue_signature(flags, arguments);
         // Retry for a while. After a node failure, a client can reconnect to another node and redeclare an exclusive
         // queue before the cluster has deleted the old queue.
         let started = Instant::now();

@@ -125,7 +125,8 @@ impl Settlements {
     /// Drives the pending operations until one completes. Returns `None` if there are none. Cancel safe.
     pub async fn next(&mut self) -> Option<()> {
         if !self.closing.is_empty() && self.closed.is_empty() {
-            let (before, closing) = (std::mem::take(&mut self.in_flight), std::mem::take(&mut self.closing));
+            let before = std::mem::take(&mut self.in_flight);
+            let closing = std::mem::take(&mut self.closing);
             self.closed.push(Box::pin(async move {
                 before.collect::<()>().await;
                 join_all(closing.into_iter().map(close)).await;

@@ -54,7 +54,9 @@ pub struct Frame {
 /// clients ignore the framing overhead and RabbitMQ tolerates that.
 pub fn read_frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame>, Malformed> {
     let Some(mut head) = buffer.get(..HEAD_BYTES) else { return Ok(None) };
-    let (kind, channel, length) = (head.get_u8(), head.get_u16(), head.get_u32());
+    let kind = head.get_u8();
+    let channel = head.get_u16();
+    let length = head.get_u32();
     let kind = FrameKind::of(kind).ok_or(Malformed("unknown frame type"))?;
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > bytes_max {

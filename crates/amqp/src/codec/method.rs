@@ -226,7 +226,9 @@ fn bit(bits: u8, place: u8) -> bool {
 fn fields(id: MethodId, from: &mut Reader) -> Result<Option<Method>, Malformed> {
     Ok(Some(match (id.class, id.method) {
         (10, 11) => {
-            let (client, mechanism, response) = (Table::read(from)?, from.short_text()?, from.long_bytes()?);
+            let client = Table::read(from)?;
+            let mechanism = from.short_text()?;
+            let response = from.long_bytes()?;
             from.short_bytes()?;
             Method::StartOk { client, mechanism, response }
         }
@@ -257,7 +259,9 @@ fn exchange(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed>
     from.short()?;
     Ok(Some(match method {
         10 => {
-            let (exchange, kind, bits) = (from.short_text()?, from.short_text()?, from.octet()?);
+            let exchange = from.short_text()?;
+            let kind = from.short_text()?;
+            let bits = from.octet()?;
             let [passive, durable, auto_delete, internal, no_wait] = [0, 1, 2, 3, 4].map(|place| bit(bits, place));
             Method::DeclareExchange {
                 exchange,
@@ -271,12 +275,16 @@ fn exchange(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed>
             }
         }
         20 => {
-            let (exchange, bits) = (from.short_text()?, from.octet()?);
+            let exchange = from.short_text()?;
+            let bits = from.octet()?;
             Method::DeleteExchange { exchange, if_unused: bit(bits, 0), no_wait: bit(bits, 1) }
         }
         30 | 40 => {
-            let (destination, source, routing_key) = (from.short_text()?, from.short_text()?, from.short_text()?);
-            let (no_wait, arguments) = (bit(from.octet()?, 0), Table::read(from)?);
+            let destination = from.short_text()?;
+            let source = from.short_text()?;
+            let routing_key = from.short_text()?;
+            let no_wait = bit(from.octet()?, 0);
+            let arguments = Table::read(from)?;
             match method {
                 30 => Method::BindExchange { destination, source, routing_key, no_wait, arguments },
                 _ => Method::UnbindExchange { destination, source, routing_key, no_wait, arguments },
@@ -304,11 +312,14 @@ fn queue(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed> {
             }
         }
         20 => {
-            let (exchange, routing_key, no_wait) = (from.short_text()?, from.short_text()?, bit(from.octet()?, 0));
+            let exchange = from.short_text()?;
+            let routing_key = from.short_text()?;
+            let no_wait = bit(from.octet()?, 0);
             Method::BindQueue { queue, exchange, routing_key, no_wait, arguments: Table::read(from)? }
         }
         50 => {
-            let (exchange, routing_key) = (from.short_text()?, from.short_text()?);
+            let exchange = from.short_text()?;
+            let routing_key = from.short_text()?;
             Method::UnbindQueue { queue, exchange, routing_key, arguments: Table::read(from)? }
         }
         30 => Method::PurgeQueue { queue, no_wait: bit(from.octet()?, 0) },
@@ -323,21 +334,28 @@ fn queue(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed> {
 fn basic(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed> {
     Ok(Some(match method {
         10 => {
-            let (prefetch_bytes, prefetch_count) = (from.long()?, from.short()?);
+            let prefetch_bytes = from.long()?;
+            let prefetch_count = from.short()?;
             Method::Qos { prefetch_bytes, prefetch_count, global: bit(from.octet()?, 0) }
         }
         20 => {
             from.short()?;
-            let (queue, tag, bits) = (from.short_text()?, from.short_text()?, from.octet()?);
+            let queue = from.short_text()?;
+            let tag = from.short_text()?;
+            let bits = from.octet()?;
             // Ignore bit 0, the `no-local` flag, as RabbitMQ does.
-            let (no_ack, exclusive, no_wait) = (bit(bits, 1), bit(bits, 2), bit(bits, 3));
+            let no_ack = bit(bits, 1);
+            let exclusive = bit(bits, 2);
+            let no_wait = bit(bits, 3);
             Method::Consume { queue, tag, no_ack, exclusive, no_wait, arguments: Table::read(from)? }
         }
         30 => Method::Cancel { tag: from.short_text()?, no_wait: bit(from.octet()?, 0) },
         31 => Method::CancelOk,
         40 => {
             from.short()?;
-            let (exchange, routing_key, bits) = (from.short_text()?, from.short_text()?, from.octet()?);
+            let exchange = from.short_text()?;
+            let routing_key = from.short_text()?;
+            let bits = from.octet()?;
             Method::Publish { exchange, routing_key, mandatory: bit(bits, 0), immediate: bit(bits, 1) }
         }
         70 => {
@@ -348,7 +366,8 @@ fn basic(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed> {
         90 => Method::Reject { tag: from.long_long()?, requeue: bit(from.octet()?, 0) },
         100 | 110 => Method::Recover { requeue: bit(from.octet()?, 0), answered: method == 110 },
         120 => {
-            let (tag, bits) = (from.long_long()?, from.octet()?);
+            let tag = from.long_long()?;
+            let bits = from.octet()?;
             Method::Nack { tag, multiple: bit(bits, 0), requeue: bit(bits, 1) }
         }
         _ => return Ok(None),

@@ -234,7 +234,8 @@ fn only_credentials_may_exceed_the_minimum_frame_size_during_the_handshake() {
     let fields = [long(&properties), short("PLAIN"), long(b"\0ada\0secret"), short("en_US")].concat();
     assert_eq!(Client::greeted().is_closed_for(method(0, 10, 11, &fields)), Some(501));
 
-    let (mut client, login) = (Client::greeted(), start_ok("PLAIN", &[&b"\0ada\0"[..], &[b'x'; 8192]].concat()));
+    let mut client = Client::greeted();
+    let login = start_ok("PLAIN", &[&b"\0ada\0"[..], &[b'x'; 8192]].concat());
     assert!(login.payload.len() <= client.0.incoming_frame_bytes_max());
     assert!(matches!(client.send([login])[..], [Event::LogIn(_)]));
     assert_eq!(client.0.incoming_frame_bytes_max(), 4096);

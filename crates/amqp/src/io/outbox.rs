@@ -40,7 +40,9 @@ pub struct Outbox {
 impl Outbox {
     /// Creates an empty outbox for `channel`.
     pub fn new(channel: u16, frame_bytes_max: u32, socket: mpsc::Sender<Bytes>) -> Outbox {
-        let (written, reservation, transfer) = Default::default();
+        let written = Default::default();
+        let reservation = Default::default();
+        let transfer = Default::default();
         Outbox {
             channel,
             frame_bytes_max: frame_bytes_max as usize,
@@ -107,7 +109,8 @@ impl Outbox {
     /// Spawns a task that sends the buffered output followed by `frames`, so that the channel can keep processing
     /// commands. Do not flush the outbox until that task has finished.
     pub fn start_transfer(&mut self, flow: Flow, bytes: usize, frames: Frames) {
-        let (pending, socket) = ((!self.written.is_empty()).then(|| self.take()), self.socket.clone());
+        let pending = (!self.written.is_empty()).then(|| self.take());
+        let socket = self.socket.clone();
         self.transfer.spawn(async move {
             if let Some(pending) = pending {
                 socket.send(pending).await.map_err(|_| TransferError::Closed)?;

@@ -29,7 +29,9 @@ impl Delay {
     /// Returns `PRECONDITION_FAILED` if a header is invalid. That includes `x-delay` on any exchange, because the
     /// message may reach a delayed exchange later, when it can no longer be refused.
     pub fn requested_by(headers: &Table) -> Result<Option<Delay>, Failure> {
-        let (mut after_ms, mut at_ms, mut x_delay) = (None, None, None);
+        let mut after_ms = None;
+        let mut at_ms = None;
+        let mut x_delay = None;
         for entry in headers.entries() {
             let named = |names: [&'static str; 2]| names.into_iter().find(|name| entry.name == *name);
             if let Some(name) = named(DELAYS) {

@@ -135,7 +135,8 @@ mod tests {
     #[test]
     fn a_republished_message_keeps_its_group_and_replaces_nothing() {
         let mut sent = properties(&[(GROUP, "g"), (ON_CONFLICT, "replace"), (MAX_WAIT, "5000"), ("kind", "order")]);
-        let (action, max_wait) = (Some(ConflictAction::Replace), Some(Duration::from_secs(5)));
+        let action = Some(ConflictAction::Replace);
+        let max_wait = Some(Duration::from_secs(5));
         let taken = JobHeaders::take(&mut sent, Some(Delay::After(5000))).unwrap();
         assert_eq!(taken, JobHeaders { group: "g".into(), action, max_wait });
         assert_eq!(sent, properties(&[(GROUP, "g"), ("kind", "order")]));

@@ -127,7 +127,8 @@ impl Outcome {
                 headers.integer("x-dwell-error-code", failure.code as i64);
             }
         }
-        let (content_type, headers) = (Some(Bytes::from("text/plain")), Some(headers.finish()));
+        let content_type = Some(Bytes::from("text/plain"));
+        let headers = Some(headers.finish());
         let properties = Properties { content_type, headers, correlation_id, ..Properties::default() };
         Content { properties, body: self.name().into() }
     }
