@@ -90,11 +90,14 @@ impl Archive {
         let Some((&base_index, _)) = history.bases.last_key_value() else { return Ok(None) };
         let newest = history.base(base_index).await?;
         let base = &newest.base;
-        let (mut end, mut time_ms, mut corrupt_index) = (None, 0, None);
+        let mut end = None;
+        let mut time_ms = 0;
+        let mut corrupt_index = None;
         for &first_index in history.segments.keys().rev() {
             match history.segment(first_index).await {
                 Ok(segment) => {
-                    (end, time_ms) = (Some(segment.last), segment.time_ms);
+                    end = Some(segment.last);
+                    time_ms = segment.time_ms;
                     break;
                 }
                 Err(Error::Corrupt { .. }) => corrupt_index = corrupt_index.or(Some(first_index)),
@@ -106,7 +109,8 @@ impl Archive {
                 let ahead = history.base(index).await?;
                 // Any other base has only overtaken the upload of the log, which must not skip entries.
                 if ahead.after_gap || rank == 0 {
-                    (end, time_ms) = (Some(ahead.base.position), ahead.base.time_ms);
+                    end = Some(ahead.base.position);
+                    time_ms = ahead.base.time_ms;
                 }
             }
         }
@@ -166,7 +170,8 @@ impl Archive {
     /// # Errors
     /// Fails with [`Error::Diverged`] if the archive has another history at that position.
     pub async fn commit_base(&self, writer: ChunkWriter, base: Base, after_gap: bool) -> Result<()> {
-        let (group_id, position) = (base.group_id, base.position);
+        let group_id = base.group_id;
+        let position = base.position;
         let status = if after_gap { self.statuses().await?.remove(&group_id) } else { None };
         let lock = writer.finish(&names::group(group_id), slice::from_ref(&base)).await?;
         // A base would keep an emptied location from being claimed again.
@@ -265,7 +270,8 @@ impl Archive {
 
     /// Prunes the group of a deleted namespace, and deletes all of it once `retention` has passed since the first call.
     pub async fn prune_deleted(&self, group_id: u64, retention: Duration) -> Result<Pruned> {
-        let (objects, marker) = (&self.objects, names::deleted(group_id));
+        let objects = &self.objects;
+        let marker = names::deleted(group_id);
         let mut pruned = Pruned::default();
         let listed = objects.list(&names::group(group_id)).await?;
         if listed.is_empty() {

@@ -94,7 +94,8 @@ fn expired(manifests: &[(Listed, Backup)], retention: Retention) -> Vec<Listed> 
 }
 
 pub(crate) async fn used_chunks(objects: &Objects) -> Result<Uses> {
-    let (mut manifests, mut used) = (manifests(objects).await?, Uses::new());
+    let mut manifests = manifests(objects).await?;
+    let mut used = Uses::new();
     while let Some((listed, backup)) = manifests.try_next().await? {
         let names = backup.bases.iter().flat_map(|base| used_by(names::BACKUPS, base));
         used.extend(names.map(|name| (name, listed.written)));

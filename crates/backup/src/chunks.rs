@@ -47,7 +47,8 @@ impl ChunkWriter {
             Some(_) => Uses::new(),
             None => intact(uses.await)?.unwrap_or_default(),
         };
-        let (mut stored, mut unchecked) = (HashSet::new(), HashSet::new());
+        let mut stored = HashSet::new();
+        let mut unchecked = HashSet::new();
         for chunk in objects.list(&names::chunks(&scope)).await? {
             if uses.get(&chunk.name).is_some_and(|used| chunk.written < *used) {
                 stored.insert(chunk.name);
@@ -64,12 +65,15 @@ impl ChunkWriter {
     /// Fails if an earlier upload has failed.
     pub async fn add(&mut self, contents: Bytes) -> Result<Chunk> {
         self.lock.check()?;
-        let (envelope, hashed) = (self.objects.envelope.clone(), contents.clone());
+        let envelope = self.objects.envelope.clone();
+        let hashed = contents.clone();
         let hash = spawn_blocking(move || envelope.hash(&hashed)).await?;
-        let (name, size_bytes) = (names::chunk(&self.scope, &hash), contents.len() as u64);
+        let name = names::chunk(&self.scope, &hash);
+        let size_bytes = contents.len() as u64;
         if !self.stored.contains(&name) {
             self.drain_to(UPLOADS_MAX - 1).await?;
-            let (objects, exists) = (self.objects.clone(), self.unchecked.remove(&name));
+            let objects = self.objects.clone();
+            let exists = self.unchecked.remove(&name);
             self.uploads.spawn(async move {
                 if !exists || intact(objects.get(&name).await)?.is_none_or(|stored| stored != contents) {
                     objects.put(&name, contents).await?;

@@ -137,7 +137,8 @@ impl Location {
 
     /// Returns the error for a failed request.
     pub(crate) fn failed(&self, name: &str, error: &(dyn std::error::Error + 'static)) -> Error {
-        let (object, response) = (self.url(name), ErrorResponse::find(error));
+        let object = self.url(name);
+        let response = ErrorResponse::find(error);
         let mut reason = redact(&response.and_then(ErrorResponse::summary).unwrap_or_else(|| with_root_cause(error)));
         let Kind::Bucket { service, bucket, .. } = &self.kind else { return Error::Store { object, reason } };
         // Without a key, the error names only the cloud's metadata service, which the user never configured.

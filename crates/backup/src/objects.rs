@@ -124,7 +124,9 @@ impl Objects {
         let stored = response.bytes().await.map_err(|error| self.failed(name, error))?;
         self.received_bytes.fetch_add(received_bytes, Ordering::Relaxed);
         (self.progress)(Transferred { sent_bytes: 0, received_bytes });
-        let (envelope, url, name) = (self.envelope.clone(), self.location.url(name), name.to_owned());
+        let envelope = self.envelope.clone();
+        let url = self.location.url(name);
+        let name = name.to_owned();
         spawn_blocking(move || envelope.open(&name, &url, stored.into())).await?
     }
 
@@ -165,10 +167,13 @@ impl Objects {
     }
 
     async fn write(&self, name: &str, contents: Bytes, mode: PutMode) -> Result<bool> {
-        let (envelope, url, owned_name) = (self.envelope.clone(), self.location.url(name), name.to_owned());
+        let envelope = self.envelope.clone();
+        let url = self.location.url(name);
+        let owned_name = name.to_owned();
         let stored = spawn_blocking(move || envelope.seal(&owned_name, &url, &contents)).await??;
         let sent_bytes = stored.len() as u64;
-        let (path, payload) = (Path::from(name), PutPayload::from(stored));
+        let path = Path::from(name);
+        let payload = PutPayload::from(stored);
         match self.request(sent_bytes, || self.store.put_opts(&path, payload.clone(), mode.clone().into())).await {
             Ok(_) => {
                 self.sent_bytes.fetch_add(sent_bytes, Ordering::Relaxed);
@@ -196,7 +201,8 @@ impl Objects {
 
     /// Lists the objects whose names sort after `start`. Stores agree on that only in a folder without subfolders.
     pub async fn list_after(&self, folder: &str, start: Option<String>) -> Result<Vec<Listed>> {
-        let (prefix, start) = (Path::from(folder), start.map(Path::from));
+        let prefix = Path::from(folder);
+        let start = start.map(Path::from);
         let list = || match &start {
             Some(start) => self.store.list_with_offset(Some(&prefix), start),
             None => self.store.list(Some(&prefix)),

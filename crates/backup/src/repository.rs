@@ -55,7 +55,8 @@ impl Repository {
     }
 
     fn unlock(mut objects: Objects, descriptor: Descriptor, key: Option<&Key>) -> Result<Repository> {
-        let (Descriptor { id, key_check }, location) = (descriptor, objects.location.to_string());
+        let Descriptor { id, key_check } = descriptor;
+        let location = objects.location.to_string();
         match key {
             None if !key_check.is_empty() => Err(Error::KeyRequired { location }),
             Some(_) if key_check.is_empty() => Err(Error::NotEncrypted { location }),

@@ -42,7 +42,8 @@ pub(crate) fn append<'a, P: Send + 'a, T: Send + 'a, E: From<Error> + Send + 'a>
             let PendingSegment { mut segment, permit, receipt } = pending?;
             assert!(segment.is_complete(), "a segment must have one entry per index");
             assert_eq!(segment.hashes.len(), segment.entries.len(), "a segment must have one hash per entry");
-            let (previous, last) = (segment.previous, segment.last);
+            let previous = segment.previous;
+            let last = segment.last;
             if let Some(predecessor) = predecessor {
                 segment = create(objects, &detached_name(group_id, &segment), segment).await?;
                 drop(permit);
@@ -62,7 +63,8 @@ pub(crate) fn append<'a, P: Send + 'a, T: Send + 'a, E: From<Error> + Send + 'a>
 
 /// Writes a segment unless `name` is taken, and returns the stored segment without its entries.
 async fn create(objects: &Objects, name: &str, segment: Segment) -> Result<Segment> {
-    let (previous, last) = (segment.previous, segment.last);
+    let previous = segment.previous;
+    let last = segment.last;
     let stored = objects.create(name, segment).await?;
     if stored.previous != previous || stored.contradicts(last) {
         return Err(objects.diverged(name));

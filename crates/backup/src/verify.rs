@@ -105,8 +105,11 @@ impl Verified {
         status: Option<GroupStatus>,
         check: ChunkCheck<'_>,
     ) -> Result<Option<Error>> {
-        let (objects, group_id) = (&history.objects, history.group_id);
-        let (mut used, mut restarts, mut next) = (BTreeSet::new(), BTreeMap::new(), None::<ArchivedBase>);
+        let objects = &history.objects;
+        let group_id = history.group_id;
+        let mut used = BTreeSet::new();
+        let mut restarts = BTreeMap::new();
+        let mut next = None::<ArchivedBase>;
         let mut damaged_gaps = Vec::new();
         let mut in_gap = None;
         let mut positions = BTreeMap::new();

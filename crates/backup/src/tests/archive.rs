@@ -245,7 +245,8 @@ async fn an_emptied_location_gets_a_new_archive_that_has_one_owner() {
 #[tokio::test]
 async fn a_stray_segment_is_never_restored_as_the_log_of_another_cluster() {
     let (repository, stale, store) = archived().await;
-    let (objects, other) = (Objects::new(repository.location(), store), Claim { token: 2, ..CLAIM });
+    let objects = Objects::new(repository.location(), store);
+    let other = Claim { token: 2, ..CLAIM };
     let listed = objects.list(names::ARCHIVE).await.unwrap();
     objects.delete(listed.into_iter().map(|object| object.name).collect()).await.unwrap();
     assert!(matches!(repository.claim(other).await, Err(Error::Claimed { .. })));

@@ -21,7 +21,8 @@ async fn record() -> String {
 
 #[tokio::test]
 async fn a_recorded_repository_is_restored() {
-    let (current, store) = (record().await, Arc::new(InMemory::new()));
+    let current = record().await;
+    let store = Arc::new(InMemory::new());
     for line in golden::read_or_record("repository.objects", || current).lines() {
         let (name, contents) = line.split_once(' ').unwrap();
         store.put(&name.into(), golden::unhex(contents).into()).await.unwrap();
