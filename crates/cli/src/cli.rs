@@ -177,7 +177,8 @@ pub enum Command {
 
 /// Runs the command. `command_line` builds the command tree with its complete help text.
 pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> anyhow::Result<()> {
-    let (global, without_namespace) = (&arguments.global, &arguments.global.without_namespace());
+    let global = &arguments.global;
+    let without_namespace = &arguments.global.without_namespace();
     match &arguments.command {
         Command::Server(_) | Command::Pod(_) => {}
         Command::Outbox(arguments) => logging::start(arguments.log_format, "warn,dwell_outbox=info"),
@@ -236,7 +237,8 @@ mod tests {
 
     #[test]
     fn no_directory_option_accepts_a_url() {
-        let (mut commands, mut checked) = (vec![Arguments::command()], 0);
+        let mut commands = vec![Arguments::command()];
+        let mut checked = 0;
         while let Some(command) = commands.pop() {
             let is_directory = |it: &&clap::Arg| it.get_value_names().is_some_and(|names| names[0] == "DIRECTORY");
             for argument in command.get_arguments().filter(is_directory) {

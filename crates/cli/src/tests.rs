@@ -57,7 +57,8 @@ fn words<'a>(text: &'a str, prefix: &str) -> BTreeSet<&'a str> {
 
 #[test]
 fn deployment_files_use_only_known_variables() {
-    let (mut found, known) = (Vec::new(), variables());
+    let mut found = Vec::new();
+    let known = variables();
     files(&deploy(), &mut found);
     let mut checked = 0;
     for (path, text) in found {
@@ -116,7 +117,8 @@ fn inline_lists(text: &str) -> impl Iterator<Item = Vec<String>> {
 
 #[test]
 fn deployment_command_lines_parse() {
-    let (compose, manifests) = (read("compose.yaml"), read("kubernetes/dwell.yaml"));
+    let compose = read("compose.yaml");
+    let manifests = read("kubernetes/dwell.yaml");
     let nodes = lists(&compose, "command:");
     assert_eq!(nodes.len(), 3);
     let pods = lists(&manifests, "args:");

@@ -44,14 +44,16 @@ pub fn format_wall_time(milliseconds: i64, utc_offset_s: i32) -> String {
 
 /// Formats an offset from UTC, such as `+01:00`.
 pub fn format_offset(utc_offset_s: i32) -> String {
-    let (sign, seconds) = (if utc_offset_s < 0 { '-' } else { '+' }, utc_offset_s.unsigned_abs());
-    let rest = if seconds % 60 == 0 { String::new() } else { format!(":{:02}", seconds % 60) };
+    let sign = if utc_offset_s < 0 { '-' } else { '+' };
+    let seconds = utc_offset_s.unsigned_abs();
+    let rest = if seconds.is_multiple_of(60) { String::new() } else { format!(":{:02}", seconds % 60) };
     format!("{sign}{:02}:{:02}{rest}", seconds / 3600, seconds / 60 % 60)
 }
 
 /// Formats a duration. The largest unit is the day, because months vary in length.
 pub fn format_duration_ms(milliseconds: i64) -> String {
-    let (days, rest) = (milliseconds.unsigned_abs() / DAY_MS, milliseconds.unsigned_abs() % DAY_MS);
+    let days = milliseconds.unsigned_abs() / DAY_MS;
+    let rest = milliseconds.unsigned_abs() % DAY_MS;
     let rest_text = humantime::format_duration(Duration::from_millis(rest)).to_string();
     match (days, rest) {
         (0, _) => rest_text,

@@ -51,7 +51,8 @@ impl FromStr for Time {
         let instant = offset.to_timestamp(local).map_err(|_| anyhow!(EXPECTED))?;
         // In RFC 9557, `Z` makes no claim about the zone's offset.
         if let Some(zone) = zone.filter(|_| !matches!(pieces.offset(), Some(PiecesOffset::Zulu))) {
-            let (given, actual) = (offset_text(offset), offset_text(zone.to_offset(instant)));
+            let given = offset_text(offset);
+            let actual = offset_text(zone.to_offset(instant));
             ensure!(given == actual, "the zone's offset at that time is {actual}, not {given}; omit one of them");
         }
         Ok(Time::Instant(instant.as_millisecond()))

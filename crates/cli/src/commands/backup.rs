@@ -95,7 +95,8 @@ struct RepositoryArgument {
 }
 
 pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow::Result<()> {
-    let (format, key_file) = (global.output, arguments.key_file.as_deref());
+    let format = global.output;
+    let key_file = arguments.key_file.as_deref();
     match arguments.command {
         BackupCommand::Create { to, node, allow_unencrypted } => {
             let to: Location = to.parse()?;

@@ -16,7 +16,8 @@ use crate::output::{self, OutputFormat};
 /// Runs the benchmark and prints the results. Fails if a confirmed message was lost or delivered early.
 pub async fn run(global: &GlobalArguments, arguments: BenchArguments) -> anyhow::Result<()> {
     arguments.check()?;
-    let (client, spec) = (global.streaming_client()?, arguments.load());
+    let client = global.streaming_client()?;
+    let spec = arguments.load();
     let queues = spec.queues.clone();
     let driver = DwellDriver::new(global.server.clone(), global.streaming_options()?)?;
     driver.declare(&queues).await?;

@@ -112,7 +112,8 @@ impl SettingsArguments {
 }
 
 pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow::Result<()> {
-    let (client, format) = (global.client()?, global.output);
+    let client = global.client()?;
+    let format = global.output;
     match command {
         NamespaceCommand::Create { name, zones, settings } => {
             let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
@@ -239,7 +240,8 @@ async fn describe(client: &Client, name: &str, format: OutputFormat) -> anyhow::
         rows.push(("deleting", "waiting for a majority of its nodes to confirm".to_owned()));
     }
     if let Some(moved) = &namespace.r#move {
-        let (from, to) = (nodes_text(&moved.from_node_ids), nodes_text(&moved.to_node_ids));
+        let from = nodes_text(&moved.from_node_ids);
+        let to = nodes_text(&moved.to_node_ids);
         rows.push(("moving", format!("from {from} to {to}, since {}", format_time_ms(moved.started_at_ms))));
     }
     output::rows(&rows)

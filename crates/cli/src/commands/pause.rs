@@ -18,7 +18,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Returns the rows that `dwell namespace describe` adds for a paused namespace.
 pub fn rows(name: &str, pause: PauseStatus) -> [(&'static str, String); 4] {
     let caveat = caveat(pause);
-    let (messages, schedules) = (plural(pause.messages_due, "message"), plural(pause.schedules_due, "schedule"));
+    let messages = plural(pause.messages_due, "message");
+    let schedules = plural(pause.schedules_due, "schedule");
     [
         ("paused", format!("nothing is delivered or fired until `dwell namespace resume {name}`")),
         ("recovery point", format_time_ms(pause.recovery_point_ms)),
@@ -29,7 +30,8 @@ pub fn rows(name: &str, pause: PauseStatus) -> [(&'static str, String); 4] {
 
 /// Describes in one line what a resume would set off.
 pub fn overdue_text(pause: PauseStatus) -> String {
-    let (messages, schedules) = (plural(pause.messages_due, "message"), plural(pause.schedules_due, "schedule"));
+    let messages = plural(pause.messages_due, "message");
+    let schedules = plural(pause.schedules_due, "schedule");
     format!("{messages} and {schedules} overdue, {} expiring on resume{}", pause.messages_expiring, caveat(pause))
 }
 

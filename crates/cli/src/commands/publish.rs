@@ -245,7 +245,8 @@ impl Run<'_> {
                     if let Some(conflict) = published.conflict {
                         *self.conflicts.entry(value_name(conflict.outcome()).to_owned()).or_default() += 1;
                     }
-                    (self.last, self.last_due_at_ms) = (Some(published), due_at_ms);
+                    self.last = Some(published);
+                    self.last_due_at_ms = due_at_ms;
                 }
                 Err(reason) => {
                     self.not_stored += 1;

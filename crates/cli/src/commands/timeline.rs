@@ -83,7 +83,8 @@ fn print_windows(forecast: &Forecast) -> anyhow::Result<()> {
 fn print_histogram(timeline: &Timeline) -> anyhow::Result<()> {
     output::print_table(output::table(&["from", "firings", "messages", ""]).add_rows(rows(timeline)))?;
     let total: u64 = timeline.buckets.iter().map(|bucket| bucket.messages).sum();
-    let (unit, zone) = (timeline.unit().public_name().unwrap_or("bucket"), &timeline.time_zone);
+    let unit = timeline.unit().public_name().unwrap_or("bucket");
+    let zone = &timeline.time_zone;
     output::line(format!("\n{}, by {unit} in {zone}", output::plural(total, "message")))?;
     if timeline.messages_estimated {
         output::notice(OutputFormat::Table, "the messages that delayed exchanges hold are estimated");

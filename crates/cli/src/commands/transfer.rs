@@ -45,7 +45,8 @@ pub async fn export(global: &GlobalArguments, arguments: ExportArguments) -> any
     use crate::output::{escape, notice, plural};
 
     let ExportArguments { queue, states, conditions, read } = arguments;
-    let (client, filter) = (read.client(global)?, conditions.filter(global.zone())?);
+    let client = read.client(global)?;
+    let filter = conditions.filter(global.zone())?;
     let Exported { written, unselected, superseded, expiring } =
         match export_messages(&client, &queue, &states, &filter, escape::Lines::new(std::io::stdout())).await {
             Err(ExportError::Cluster(error)) => return Err(error.into()),

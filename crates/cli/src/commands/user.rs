@@ -267,7 +267,8 @@ async fn set_permission(
 }
 
 fn objects_text<T: std::fmt::Display>(queues: T, exchanges: T, schedules: T) -> String {
-    let (queues, exchanges) = (output::plural(queues, "queue"), output::plural(exchanges, "exchange"));
+    let queues = output::plural(queues, "queue");
+    let exchanges = output::plural(exchanges, "exchange");
     format!("{queues}, {exchanges} and {}", output::plural(schedules, "schedule"))
 }
 

@@ -104,7 +104,8 @@ impl BenchArguments {
 
     fn due(&self) -> Option<Due> {
         let milliseconds = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let (shortest, longest) = (self.delay, self.delay + self.delay_spread);
+        let shortest = self.delay;
+        let longest = self.delay + self.delay_spread;
         (!longest.is_zero()).then(|| Due::After { ms_min: milliseconds(shortest), ms_max: milliseconds(longest) })
     }
 }

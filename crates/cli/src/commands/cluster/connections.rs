@@ -14,7 +14,9 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let client = global.client()?;
     let members = client.discover().await?.members;
     let results = join_all(members.iter().map(|member| client.list_connections(&member.client_address))).await;
-    let (mut connections, mut failed, mut last_error) = (Vec::<ClientConnection>::new(), Vec::new(), None);
+    let mut connections = Vec::<ClientConnection>::new();
+    let mut failed = Vec::new();
+    let mut last_error = None;
     for (member, result) in members.iter().zip(results) {
         match result {
             Ok(listed) => connections.extend(listed),

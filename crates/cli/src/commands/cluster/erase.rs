@@ -22,7 +22,8 @@ const RECEIPT_TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let client = global.client()?;
     let RequestErasureResponse { request_id, archived_until_ms } = client.request_erasure().await?;
-    let (members, namespaces) = (client.discover().await?.members, client.list_namespaces().await?);
+    let members = client.discover().await?.members;
+    let namespaces = client.list_namespaces().await?;
     let nodes = members.iter().map(async |member| {
         let id = member.node_id;
         let hosted = namespaces.iter().filter(|namespace| namespace.node_ids.contains(&id));
@@ -113,7 +114,8 @@ fn print_remaining(
 /// Waits until a node has attempted the request, and returns the problems that it had.
 async fn wait(client: &Client, member: &Member, request_id: u64, format: OutputFormat) -> anyhow::Result<Vec<String>> {
     let started = Instant::now();
-    let (mut answered, mut reported) = (started, started);
+    let mut answered = started;
+    let mut reported = started;
     loop {
         match client.erasure_status(&member.client_address).await {
             Ok(status) if status.attempted_request_id >= request_id => return Ok(status.problems),

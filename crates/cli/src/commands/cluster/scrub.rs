@@ -78,7 +78,8 @@ async fn scrub_replica(
 }
 
 fn progress_text(progress: &ScrubProgress) -> String {
-    let (done, total) = (bytes_text(progress.file_bytes_done), bytes_text(progress.file_bytes_total));
+    let done = bytes_text(progress.file_bytes_done);
+    let total = bytes_text(progress.file_bytes_total);
     format!(
         "verified {done} of {total} in files, {} of {} log entries",
         progress.log_entries_done, progress.log_entries_total

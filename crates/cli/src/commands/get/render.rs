@@ -143,7 +143,9 @@ fn labeled(label: &'static str, lines: impl IntoIterator<Item = String>) -> Vec<
 pub fn summarize_replaced(recorded: &mut BTreeMap<u64, Vec<&HistoryEvent>>, truncated: bool) -> Option<String> {
     let endings = recorded.values().filter_map(|events| events.last().copied());
     let replaced: Vec<_> = endings.filter(|event| event.kind() == Kind::Replaced).collect();
-    let (count, first, last) = (replaced.len(), replaced.first()?.sequence, replaced.last()?.sequence);
+    let count = replaced.len();
+    let first = replaced.first()?.sequence;
+    let last = replaced.last()?.sequence;
     if count <= REPLACED_SHOWN_MAX {
         return None;
     }

@@ -13,7 +13,8 @@ pub async fn queues_with_id(client: &Client, id: &str, format: OutputFormat) -> 
     let mut answers = stream::iter(client.list_queues("").await?)
         .map(|queue| async move { (knows(client, &queue.name, id).await, queue.name) })
         .buffered(CONCURRENCY);
-    let (mut found, mut denied) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut denied = 0;
     while let Some((answer, queue)) = answers.next().await {
         match answer {
             Ok(true) => found.push(queue),

@@ -25,7 +25,8 @@ pub async fn report(
     due: Option<DueTime>,
 ) -> anyhow::Result<MutationProgress> {
     let mut last = MutationProgress::default();
-    let (mut printed, mut unprinted) = (Instant::now(), None::<String>);
+    let mut printed = Instant::now();
+    let mut unprinted = None::<String>;
     while let Some(progress) = steps.next().await {
         if let (Err(_), Some(text)) = (&progress, unprinted.take()) {
             output::line(text)?;

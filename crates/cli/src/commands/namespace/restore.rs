@@ -43,7 +43,8 @@ impl Source {
         settings: NamespaceSettings,
         global: &GlobalArguments,
     ) -> anyhow::Result<Namespace> {
-        let (format, source) = (global.output, self.source.as_deref().unwrap_or(name));
+        let format = global.output;
+        let source = self.source.as_deref().unwrap_or(name);
         let repository = open(&self.from, self.key_file.as_deref()).await.context("nothing was restored")?;
         let plan = match repository.plan_namespace(&self.point.target(global)?, source).await {
             Err(error @ Error::NoNamespace { .. }) => bail!("{error}; select a namespace with --source"),

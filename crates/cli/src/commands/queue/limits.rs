@@ -46,7 +46,8 @@ impl LimitArguments {
                 None => settings.without_rate_limit(),
             };
         }
-        let (rate, burst) = (self.group_rate_limit, self.group_rate_burst);
+        let rate = self.group_rate_limit;
+        let burst = self.group_rate_burst;
         if rate.is_some() || burst.is_some() {
             settings = match merge("--group-rate", rate, burst, current.group_rate_limit)? {
                 Some(limit) => settings.group_rate_limit(limit),

@@ -106,7 +106,8 @@ fn rows(queue: &Queue) -> Vec<(String, String)> {
 
 /// Returns the JSON form of a queue's settings, with the defaults that matter filled in and the others removed.
 fn shown_settings(queue: &Queue) -> Value {
-    let (mut shown, settings) = (queue.to_json()["settings"].take(), queue.settings.clone().unwrap_or_default());
+    let mut shown = queue.to_json()["settings"].take();
+    let settings = queue.settings.clone().unwrap_or_default();
     if settings.attempts_max == 0 {
         shown["attempts_max"] = json!("unlimited");
     }

@@ -162,7 +162,8 @@ mod tests {
                 "--backoff linear --backoff-base 2s",
             ),
         ] {
-            let (current, update) = (parse(&format!("{kept} {old}")).unwrap(), arguments(new).unwrap());
+            let current = parse(&format!("{kept} {old}")).unwrap();
+            let update = arguments(new).unwrap();
             assert!(update.is_partial(), "{new}");
             assert_eq!(update.settings(current.values()).unwrap(), parse(&format!("{kept} {new}")).unwrap());
         }

@@ -51,7 +51,9 @@ impl Every {
 /// Returns the days and months in `text`, or `None` unless it consists of whole calendar units.
 fn days_and_months(text: &str) -> Option<(u32, u32)> {
     let iso = text.strip_prefix(['P', 'p']).map(str::to_ascii_uppercase);
-    let (mut rest, mut days, mut months) = (iso.as_deref().unwrap_or(text), 0_u32, 0_u32);
+    let mut rest = iso.as_deref().unwrap_or(text);
+    let mut days = 0_u32;
+    let mut months = 0_u32;
     while !rest.is_empty() {
         let (count, tail) = rest.split_at(rest.find(|letter: char| !letter.is_ascii_digit())?);
         let (unit, tail) = tail.split_at(tail.find(|letter: char| letter.is_ascii_digit()).unwrap_or(tail.len()));

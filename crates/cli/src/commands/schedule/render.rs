@@ -226,8 +226,8 @@ fn due_lines(next_due_ms: &[i64], next_due: &[DueTime], time_zone: Option<&str>)
         if changed_by_s != 0 {
             let direction = if changed_by_s > 0 { "forward" } else { "back" };
             let by = format_duration_ms(i64::from(changed_by_s) * 1000);
-            let (from, to) =
-                (format_offset(due.utc_offset_seconds - changed_by_s), format_offset(due.utc_offset_seconds));
+            let from = format_offset(due.utc_offset_seconds - changed_by_s);
+            let to = format_offset(due.utc_offset_seconds);
             lines.push(format!("-- clocks go {direction} by {by}, from {from} to {to}"));
         }
         offset_before_s = Some(due.utc_offset_seconds);

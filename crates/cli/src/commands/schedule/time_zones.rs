@@ -51,8 +51,8 @@ pub async fn run(global: &GlobalArguments, command: TimeZonesCommand) -> anyhow:
                 "tzdb_version": tzdb_version,
                 "moved": loaded.moved.iter().map(moved_json).collect::<Vec<_>>(),
             };
-            let (moved, gone) =
-                (moved_text(loaded.moved_count, &loaded.moved), gone_text(loaded.gone_count, &loaded.gone));
+            let moved = moved_text(loaded.moved_count, &loaded.moved);
+            let gone = gone_text(loaded.gone_count, &loaded.gone);
             output::print(
                 global.output,
                 format!("loaded tzdb {tzdb_version} (previously {}); {moved}{gone}", loaded.previous_tzdb_version),
