@@ -178,7 +178,8 @@ impl Client {
     /// - [`Error::AlreadyExists`] if the queue exists with the same version and different settings.
     /// - [`Error::FailedPrecondition`] if an immutable setting differs.
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
-        let (declared_with, version) = (settings.declared_with.clone(), settings.version);
+        let declared_with = settings.declared_with.clone();
+        let version = settings.version;
         let settings = Some(settings.into_proto().0);
         let message = v1::DeclareQueueRequest { queue: queue.into(), settings, declared_with, version };
         let v1::DeclareQueueResponse { created, warnings, updated, superseded, push_secret } =
@@ -415,7 +416,8 @@ impl Client {
         request: impl Fn(Token) -> O,
         split: impl Fn(O::Response) -> (Vec<Item>, Token),
     ) -> Result<Vec<Item>, Error> {
-        let (mut found, mut token) = (Vec::new(), Token::default());
+        let mut found = Vec::new();
+        let mut token = Token::default();
         loop {
             let (items, next) = split(self.read(request(token)).await?);
             found.extend(items);

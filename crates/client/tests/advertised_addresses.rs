@@ -52,7 +52,8 @@ fn behind_firewall(follower: &FakeNode, leader: &FakeNode) -> (Client, Cancellat
 
 #[tokio::test]
 async fn calls_and_streams_use_the_seed_until_the_leader_is_reachable() {
-    let (mut follower, mut leader) = (FakeNode::start().await, FakeNode::start().await);
+    let mut follower = FakeNode::start().await;
+    let mut leader = FakeNode::start().await;
     let (client, opened) = behind_firewall(&follower, &leader);
     for queue in ["first", "second"] {
         client.declare_queue(queue, QueueSettings::default()).await.unwrap();
@@ -76,7 +77,8 @@ async fn calls_and_streams_use_the_seed_until_the_leader_is_reachable() {
 
 #[tokio::test]
 async fn the_node_that_answered_discovery_relays_calls_to_a_new_member() {
-    let (faulty, relay) = (FakeNode::start().await, FakeNode::start().await);
+    let faulty = FakeNode::start().await;
+    let relay = FakeNode::start().await;
     let mut status = cluster_status(1, &[(1, &relay.address), (2, &dead_address())]);
     status.cluster_id = "one".into();
     relay.script.lock().cluster = Some("one");

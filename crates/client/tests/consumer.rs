@@ -86,7 +86,8 @@ async fn an_acknowledgement_is_sent_even_if_its_task_has_no_cooperative_budget()
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1), delivery(2, 2)]).await;
-    let (first, second) = (next(&mut consumer).await, next(&mut consumer).await);
+    let first = next(&mut consumer).await;
+    let second = next(&mut consumer).await;
     for _ in 0..=u8::MAX {
         let _ = tokio::task::coop::consume_budget().now_or_never();
     }
@@ -102,7 +103,8 @@ async fn nacks_and_extensions_carry_their_durations() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1), delivery(2, 2)]).await;
-    let (first, second) = (next(&mut consumer).await, next(&mut consumer).await);
+    let first = next(&mut consumer).await;
+    let second = next(&mut consumer).await;
     let answering = async {
         match session.request().await.request {
             Some(Request::Extend(extend)) => {
@@ -156,7 +158,8 @@ async fn a_lease_that_is_gone_after_its_acknowledgement_was_lost_is_in_doubt() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1), delivery(2, 2)]).await;
-    let (sent, unsent) = (next(&mut consumer).await, next(&mut consumer).await);
+    let sent = next(&mut consumer).await;
+    let unsent = next(&mut consumer).await;
     let answering = async {
         ack(session.request().await);
         session.fail(Status::unavailable("broken")).await;
@@ -254,7 +257,8 @@ async fn a_delivery_that_is_dropped_unsettled_is_requeued_and_a_settled_one_is_n
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1), delivery(2, 2), delivery(3, 3)]).await;
-    let (first, second) = (next(&mut consumer).await, next(&mut consumer).await);
+    let first = next(&mut consumer).await;
+    let second = next(&mut consumer).await;
     let answering = async {
         let ack = ack(session.request().await);
         settled(&session, ack.request_id, vec![]).await;
@@ -294,7 +298,8 @@ async fn each_request_reports_started_deliveries() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(8, 21), delivery(9, 22), delivery(10, 23)]).await;
-    let (first, _second) = (next(&mut consumer).await, next(&mut consumer).await);
+    let first = next(&mut consumer).await;
+    let _second = next(&mut consumer).await;
     let answering = async {
         let request = session.request().await;
         assert_eq!(request.started, Some(22), "buffered deliveries should not count as started");

@@ -11,7 +11,8 @@ async fn declare(client: &Client, queue: &str) -> Result<Declared, Error> {
 
 #[tokio::test]
 async fn calls_go_to_the_leader_that_a_response_names() {
-    let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);
+    let follower = FakeNode::start().await;
+    let leader = FakeNode::start().await;
     follower.script.lock().leader = Some(leader.address.clone());
     let client = Client::connect_with([&follower.address], long_timeouts()).unwrap();
     declare(&client, "first").await.unwrap();
@@ -23,7 +24,8 @@ async fn calls_go_to_the_leader_that_a_response_names() {
 #[tokio::test]
 async fn calls_avoid_a_discovered_node_that_left_the_cluster() {
     for replacement in [None, Some("theirs")] {
-        let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);
+        let follower = FakeNode::start().await;
+        let leader = FakeNode::start().await;
         for node in [&follower, &leader] {
             node.script.lock().leader = Some(leader.address.clone());
             node.script.lock().cluster = Some("ours");
@@ -40,11 +42,13 @@ async fn calls_avoid_a_discovered_node_that_left_the_cluster() {
 
 #[tokio::test]
 async fn a_new_cluster_without_an_id_is_not_mistaken_for_the_leader() {
-    let (follower, mut foreign) = (FakeNode::start().await, FakeNode::start().await);
+    let follower = FakeNode::start().await;
+    let mut foreign = FakeNode::start().await;
     let mut status = cluster_status(2, &[(1, &follower.address), (2, &foreign.address)]);
     status.node_id = 2;
     foreign.script.lock().status = Some(status.clone());
-    (status.node_id, status.cluster_id) = (1, "ours".into());
+    status.node_id = 1;
+    status.cluster_id = "ours".into();
     follower.script.lock().status = Some(status);
     follower.script.lock().unavailable = usize::MAX;
     let options = long_timeouts().retry_deadline(Duration::from_millis(300));
@@ -63,16 +67,20 @@ async fn only_node_of(cluster: &'static str) -> FakeNode {
 
 fn become_only_node_of(node: &FakeNode, cluster: &'static str) {
     let mut status = cluster_status(1, &[(1, &node.address)]);
-    (status.node_id, status.cluster_id) = (1, cluster.into());
+    status.node_id = 1;
+    status.cluster_id = cluster.into();
     let mut script = node.script.lock();
-    (script.cluster, script.status) = (Some(cluster), Some(status));
+    script.cluster = Some(cluster);
+    script.status = Some(status);
 }
 
 #[tokio::test]
 async fn a_pinned_client_rejects_another_cluster_at_a_configured_address() {
-    let (first, second) = (only_node_of("ours").await, only_node_of("ours").await);
+    let first = only_node_of("ours").await;
+    let second = only_node_of("ours").await;
     let connect = |pin| Client::connect_with([&first.address, &second.address], long_timeouts().pin_cluster(pin));
-    let (pinned, unpinned) = (connect(true).unwrap(), connect(false).unwrap());
+    let pinned = connect(true).unwrap();
+    let unpinned = connect(false).unwrap();
     for client in [&pinned, &unpinned] {
         assert_eq!(client.discover().await.unwrap().cluster_id, "ours");
     }
@@ -87,7 +95,8 @@ async fn a_pinned_client_rejects_another_cluster_at_a_configured_address() {
 
 #[tokio::test]
 async fn leader_hints_are_ignored_without_follow_leader() {
-    let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);
+    let follower = FakeNode::start().await;
+    let leader = FakeNode::start().await;
     follower.script.lock().leader = Some(leader.address.clone());
     let options = long_timeouts().follow_leader(false);
     let client = Client::connect_with([&follower.address], options).unwrap();
@@ -98,7 +107,8 @@ async fn leader_hints_are_ignored_without_follow_leader() {
 
 #[tokio::test]
 async fn a_stream_goes_to_the_leader_that_the_cluster_names() {
-    let (follower, mut leader) = (FakeNode::start().await, FakeNode::start().await);
+    let follower = FakeNode::start().await;
+    let mut leader = FakeNode::start().await;
     follower.script.lock().status = Some(cluster_status(2, &[(1, &follower.address), (2, &leader.address)]));
     let client = Client::connect_with([&follower.address], long_timeouts()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
@@ -110,7 +120,8 @@ async fn a_stream_goes_to_the_leader_that_the_cluster_names() {
 
 #[tokio::test]
 async fn a_stream_moves_when_its_response_names_another_leader() {
-    let (mut follower, mut leader) = (FakeNode::start().await, FakeNode::start().await);
+    let mut follower = FakeNode::start().await;
+    let mut leader = FakeNode::start().await;
     follower.script.lock().leader = Some(leader.address.clone());
     let client = Client::connect_with([&follower.address], long_timeouts()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
@@ -133,7 +144,8 @@ async fn retries_honor_the_retry_after_hint() {
 
 #[tokio::test]
 async fn calls_fail_over_when_the_leader_dies() {
-    let (mut leader, other) = (FakeNode::start().await, FakeNode::start().await);
+    let mut leader = FakeNode::start().await;
+    let other = FakeNode::start().await;
     leader.script.lock().leader = Some(leader.address.clone());
     other.script.lock().leader = Some(leader.address.clone());
     let client = Client::connect_with([&leader.address, &other.address], long_timeouts()).unwrap();

@@ -15,7 +15,8 @@ async fn a_namespace_is_named_in_the_metadata_unless_it_is_default() {
     let shop = client(&node).with_namespace("shop");
     shop.list_queues("").await.unwrap();
     shop.with_namespace("default").list_queues("").await.unwrap();
-    let (named, unnamed) = (Some("shop".to_owned()), None);
+    let named = Some("shop".to_owned());
+    let unnamed = None;
     assert_eq!(node.script.lock().namespaces, [named.clone(), named, unnamed.clone(), unnamed]);
     let refused = shop.with_namespace("a shop").list_queues("").await;
     assert!(matches!(refused, Err(Error::InvalidArgument(_))), "{refused:?}");
@@ -24,7 +25,8 @@ async fn a_namespace_is_named_in_the_metadata_unless_it_is_default() {
 #[tokio::test]
 async fn messages_of_another_namespace_are_refused() {
     let node = FakeNode::start().await;
-    let (default, shop) = (client(&node), client(&node).with_namespace("shop"));
+    let default = client(&node);
+    let shop = client(&node).with_namespace("shop");
     let handle = delivery(1, 1).handle.unwrap();
     let received = default.receive("q", 1, Duration::ZERO).await.unwrap();
     let errors = [

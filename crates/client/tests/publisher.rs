@@ -89,7 +89,8 @@ async fn after_a_broken_stream_everything_unconfirmed_is_sent_again_in_order_bef
 
 #[tokio::test]
 async fn unconfirmed_requests_fail_over_when_a_node_is_killed() {
-    let (mut first, mut second) = (FakeNode::start().await, FakeNode::start().await);
+    let mut first = FakeNode::start().await;
+    let mut second = FakeNode::start().await;
     let client = Client::connect_with([&first.address, &second.address], long_timeouts()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     let answer = submit(&publisher, 0).await;
@@ -304,7 +305,8 @@ async fn a_message_that_needs_an_upgrade_fails_alone() {
         confirms.push(publisher.submit_one(PublishMessage::new("q", body)).await.unwrap());
     }
     confirms.push(submit(&publisher, 4).await);
-    let (session, mut accepted) = (node.publish_session().await, Vec::new());
+    let session = node.publish_session().await;
+    let mut accepted = Vec::new();
     let answers = tokio::select! {
         answers = join_all(confirms) => answers,
         () = serve_during_upgrade(session, &mut accepted) => panic!("the stream ended"),

@@ -299,7 +299,8 @@ impl Client {
     /// Returns [`Error::PermissionDenied`] unless the user is an administrator.
     pub async fn list_connections(&self, address: &str) -> Result<Vec<v1::ClientConnection>, Error> {
         let max_wait = self.core.options.attempt_timeout + self.core.login_wait();
-        let (mut connections, mut page_token) = (Vec::new(), 0);
+        let mut connections = Vec::new();
+        let mut page_token = 0;
         loop {
             let request = v1::ListConnectionsRequest { page_size: PAGE, page_token, ..Default::default() };
             let page: v1::ListConnectionsResponse =

@@ -163,7 +163,10 @@ impl Binding {
     }
 
     fn new(exchange: String, destination: Destination) -> Binding {
-        let (routing_key, headers, header_types, declared_with) = Default::default();
+        let routing_key = Default::default();
+        let headers = Default::default();
+        let header_types = Default::default();
+        let declared_with = Default::default();
         Binding { exchange, destination, routing_key, headers, match_any: false, header_types, declared_with }
     }
 }

@@ -126,10 +126,14 @@ impl Client {
         queue: impl Into<String>,
         message_id: impl Into<String>,
     ) -> BoxStream<'static, Result<v1::StoredMessage, Error>> {
-        let (client, queue, message_id) = (self.clone(), queue.into(), message_id.into());
+        let client = self.clone();
+        let queue = queue.into();
+        let message_id = message_id.into();
         // `after` is the sequence number of the last message returned, or `None` once all pages have been read.
         let pages = stream::try_unfold(Some(0), move |after| {
-            let (client, queue, message_id) = (client.clone(), queue.clone(), message_id.clone());
+            let client = client.clone();
+            let queue = queue.clone();
+            let message_id = message_id.clone();
             async move {
                 let Some(after) = after else { return Ok::<_, Error>(None) };
                 let request = v1::GetMessageRequest { queue, message_id, after, ..Default::default() };
@@ -185,10 +189,13 @@ impl Client {
         state: v1::MessageState,
         options: BrowseOptions,
     ) -> BoxStream<'static, Result<v1::StoredMessage, Error>> {
-        let (client, queue) = (self.clone(), queue.into());
+        let client = self.clone();
+        let queue = queue.into();
         // `token` identifies the next page, or is `None` once all pages have been read.
         let pages = stream::try_unfold(Some(Bytes::new()), move |token| {
-            let (client, queue, options) = (client.clone(), queue.clone(), options.clone());
+            let client = client.clone();
+            let queue = queue.clone();
+            let options = options.clone();
             async move {
                 let Some(token) = token else { return Ok::<_, Error>(None) };
                 let page = client.browse_page(queue, state, &options, token).await?;

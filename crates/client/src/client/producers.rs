@@ -78,7 +78,8 @@ mod tests {
     fn concurrent_calls_get_distinct_producers_that_are_reused() {
         let producers = Producers::default();
         let now = Instant::now();
-        let (mut first, second) = (producers.take(now), producers.take(now));
+        let mut first = producers.take(now);
+        let second = producers.take(now);
         assert_ne!(first.producer_id, second.producer_id);
         first.sequence = 1;
         producers.release(first.clone(), now);

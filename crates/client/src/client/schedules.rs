@@ -232,7 +232,8 @@ impl Client {
         definition: ScheduleDefinition,
         replace: bool,
     ) -> Result<v1::DeclareScheduleResponse, Error> {
-        let (paused, definition) = (definition.paused, Some(definition.into_proto()?));
+        let paused = definition.paused;
+        let definition = Some(definition.into_proto()?);
         let message = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None, paused };
         self.core.call(Policy::DECLARE, message).await.result
     }

@@ -151,7 +151,8 @@ impl Client {
                 core.call(policy, v1::RecallRequest { target, producer: producer() }).await.result.map(mutated)
             }
             SequencedRequest::Reschedule(target, time) => {
-                let (target, time) = (Some(target.clone().into_proto(&core.scope)?), Some(time.into_proto()));
+                let target = Some(target.clone().into_proto(&core.scope)?);
+                let time = Some(time.into_proto());
                 let request = v1::RescheduleRequest { target, time, producer: producer() };
                 core.call(policy, request).await.result.map(mutated)
             }
@@ -205,7 +206,8 @@ impl Pipeline {
     /// Panics if called outside a Tokio runtime.
     pub fn push(&mut self, producer: ProducerSequence, request: SequencedRequest) {
         let (report_used, used) = oneshot::channel();
-        let (client, mut previous_used) = (self.client.clone(), self.last_used.replace(used));
+        let client = self.client.clone();
+        let mut previous_used = self.last_used.replace(used);
         let send = async move {
             let mut result = client.send_numbered(&producer, &request).await;
             // The server waits only briefly for an absent request, so a later one can overtake its retry.

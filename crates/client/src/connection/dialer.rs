@@ -137,7 +137,8 @@ impl Dialer {
         let (sender, result) = watch::channel(None);
         let dial = Dial { started, head_start_until, result };
         dials.insert(address.to_owned(), dial.clone());
-        let (dialer, address) = (self.clone(), address.to_owned());
+        let dialer = self.clone();
+        let address = address.to_owned();
         tokio::spawn(async move {
             let connected = dialer.direct(&address).await;
             if connected.is_ok() {

@@ -45,7 +45,9 @@ impl Directory {
         // cluster to pin.
         let next = if options.pin_cluster { 0 } else { rand::random_range(0..addresses.len().max(1)) };
         let given = addresses.len();
-        let (cluster_id, leader, failed_at) = Default::default();
+        let cluster_id = Default::default();
+        let leader = Default::default();
+        let failed_at = Default::default();
         let state = State { addresses, given, cluster_id, leader, reported_leader: None, failed_at, next };
         Directory { follow_leader: options.follow_leader, pin_cluster: options.pin_cluster, state: Mutex::new(state) }
     }

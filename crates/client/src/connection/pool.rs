@@ -81,8 +81,10 @@ impl Connections {
         // The default is one second. A busy host can take several hundred milliseconds to respond, and the cluster
         // needs about as long to replace a failed leader.
         let link = Link::new(options.silence_max() / 2, TRANSFER_SILENCE_MAX);
-        let (transport, connect_timeout) = (watched(options.transport.clone(), link.clone()), options.connect_timeout);
-        let (open, next_id) = (Mutex::default(), AtomicU64::new(1));
+        let transport = watched(options.transport.clone(), link.clone());
+        let connect_timeout = options.connect_timeout;
+        let open = Mutex::default();
+        let next_id = AtomicU64::new(1);
         Ok(Connections { transport, broker, connect_timeout, link, metadata, exposes_credentials, open, next_id })
     }
 

@@ -388,7 +388,8 @@ impl Core {
 
     /// Returns the error to report when the retry deadline expires.
     pub(crate) fn deadline_error(&self, sent: bool, last: AttemptError) -> Error {
-        let (deadline, cause) = (self.options.retry_deadline, last.failure);
+        let deadline = self.options.retry_deadline;
+        let cause = last.failure;
         match sent {
             true => Error::Timeout { deadline, cause },
             false if last.is_tls => Error::Tls(cause.message),

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn a_delivery_is_returned_only_if_no_caller_is_waiting() {
-        let (mut demand, start) = (Demand::default(), Instant::now());
+        let mut demand = Demand::default();
+        let start = Instant::now();
         demand.delivered(start, Duration::MAX);
         assert!(!demand.expire(start, false));
         assert!(!demand.expire(start + HOLD, true));
@@ -104,7 +105,8 @@ mod tests {
 
     #[test]
     fn after_a_miss_a_delivery_waits_for_the_next_poll_within_half_its_lease() {
-        let (mut demand, start) = (Demand::default(), Instant::now());
+        let mut demand = Demand::default();
+        let start = Instant::now();
         demand.delivered(start, Duration::MAX);
         demand.delivered(start + SECOND, Duration::MAX);
         assert_eq!(demand.return_at(), Some(start + SECOND * 3));

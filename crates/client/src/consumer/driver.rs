@@ -168,11 +168,14 @@ impl Driver {
     /// Attaches the consumer. The first attach always has a deadline, so that a wrong address is reported.
     async fn attach_with_retries(&mut self) -> Result<ConsumerStream, Error> {
         let has_deadline = self.attached.is_some() || !self.attachment.reconnect_forever;
-        let (started, deadline) = (Instant::now(), self.core.options.retry_deadline);
-        let (mut perhaps_attached, mut warn_after) = (false, FIRST_WARNING);
+        let started = Instant::now();
+        let deadline = self.core.options.retry_deadline;
+        let mut perhaps_attached = false;
+        let mut warn_after = FIRST_WARNING;
         loop {
             let attempt = self.attach().await;
-            let (queue, outage) = (self.attachment.queue.as_str(), started.elapsed());
+            let queue = self.attachment.queue.as_str();
+            let outage = started.elapsed();
             let (sent, reason, hint) = match attempt {
                 Ok(stream) => {
                     if warn_after > FIRST_WARNING {
@@ -201,7 +204,8 @@ impl Driver {
         let connection = self.core.connect_for_stream().await;
         let connection = connection.map_err(|reason| Failure::Transient { sent: false, reason, hint: None })?;
         let core = self.core.clone();
-        let (max_wait, deadline) = (core.options.attempt_timeout, Instant::now() + core.options.retry_deadline);
+        let max_wait = core.options.attempt_timeout;
+        let deadline = Instant::now() + core.options.retry_deadline;
         match core.attempt_within(max_wait, deadline, self.attach_to(connection.clone())).await {
             Some(Ok(stream)) => Ok(stream),
             Some(Err(status)) => Err(self.attach_failed(&connection, &status)),
@@ -321,7 +325,8 @@ impl Driver {
                 self.credit_changed = true;
             }
             Command::Cancel => {
-                (self.attachment.credit, self.attachment.cancelled) = (0, true);
+                self.attachment.credit = 0;
+                self.attachment.cancelled = true;
                 self.credit_changed = true;
             }
             Command::Close(answer) => self.closing = Some(answer),
@@ -333,7 +338,8 @@ impl Driver {
         if std::mem::take(&mut self.credit_changed) {
             // Send the credit update before any acks or nacks. Otherwise the server would respond to them by delivering
             // more messages under the old credit limit.
-            let (total, cancel) = (self.attachment.credit, self.attachment.cancelled);
+            let total = self.attachment.credit;
+            let cancel = self.attachment.cancelled;
             let credit = total.clamp(1, CREDIT_MAX as u32);
             let extra_credit = total.saturating_sub(credit);
             stream.send(Request::Credit(v1::SetCredit { credit, pause: total == 0, cancel, extra_credit }));

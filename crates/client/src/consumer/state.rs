@@ -336,7 +336,8 @@ impl ConsumerState {
             .unzip();
         let is_sent = self.command(Command::SettleAll(settles)).await.is_ok();
         let answers = async move {
-            let (mut first_error, mut unanswered) = (Ok(()), Vec::new());
+            let mut first_error = Ok(());
+            let mut unanswered = Vec::new();
             for (lease, answer) in leases.into_iter().zip(settled) {
                 match answer.await {
                     Ok(result) => first_error = first_error.and(result),
@@ -371,7 +372,8 @@ impl ConsumerState {
 /// Reserves memory for each delivery. If a message does not fit in the memory budget, its content is discarded, because
 /// waiting for memory would block all consumers that share the stream.
 fn reserve_or_omit(flow: &Flow, deliveries: &mut [v1::Delivery]) -> Reservation {
-    let (mut reservation, mut total) = (Reservation::default(), 0);
+    let mut reservation = Reservation::default();
+    let mut total = 0;
     for delivery in deliveries {
         let Some(message) = &mut delivery.message else { continue };
         let bytes = size_of(message, &delivery.deaths);
@@ -382,7 +384,9 @@ fn reserve_or_omit(flow: &Flow, deliveries: &mut [v1::Delivery]) -> Reservation 
             message.body = Bytes::copy_from_slice(&message.body);
             message.properties = Bytes::copy_from_slice(&message.properties);
         } else {
-            (delivery.message, delivery.deaths, delivery.omitted_bytes) = (None, Vec::new(), bytes as u64);
+            delivery.message = None;
+            delivery.deaths = Vec::new();
+            delivery.omitted_bytes = bytes as u64;
         }
     }
     reservation

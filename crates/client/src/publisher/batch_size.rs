@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn rejection_halves_the_exchange_batch_size_for_an_hour() {
-        let (mut batch_size, now) = (BatchSize::default(), Instant::now());
+        let mut batch_size = BatchSize::default();
+        let now = Instant::now();
         batch_size.halve("wide", now);
         assert_eq!([batch_size.of("wide", now), batch_size.of("narrow", now)], [128, 256]);
         (0..20).for_each(|_| batch_size.halve("wide", now));

@@ -117,7 +117,8 @@ impl Request {
             return None;
         }
         // A mergeable request has one waiter per message.
-        let (messages, waiters) = (self.messages.split_off(kept), self.waiters.split_off(kept));
+        let messages = self.messages.split_off(kept);
+        let waiters = self.waiters.split_off(kept);
         let bytes = messages.iter().map(crate::types::message::encoded_bytes).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
         Some(Request { messages, bytes, waiters, ..*self })

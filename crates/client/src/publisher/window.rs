@@ -155,7 +155,8 @@ impl Window {
                 self.renew();
                 self.last_seen_at = now;
             }
-            let (request_id, number) = (self.next_request_id, self.next_number);
+            let request_id = self.next_request_id;
+            let number = self.next_number;
             let entry = Entry { request_id, number, request, may_be_stored: false };
             self.next_request_id += 1;
             self.next_number += 1;
@@ -333,7 +334,8 @@ impl Window {
             if !self.must_renew {
                 self.batch_size.halve(exchange, Instant::now());
             }
-            (self.must_renew, self.collecting) = (true, true);
+            self.must_renew = true;
+            self.collecting = true;
         }
         if entry.request.fails_entirely_with(error) {
             entry.request.fail(error);
@@ -430,7 +432,8 @@ mod tests {
     /// rejects the first request.
     fn refused_for_capacity(unanswered_streams: usize, max_wait: Duration) -> (Window, [Answered; 2]) {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
-        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+        let mut backlog = Backlog::default();
+        let mut window = Window::new("p".into());
         let answers = [Duration::from_secs(1), max_wait].map(|max_wait| {
             let (answer, answered) = oneshot::channel();
             backlog.push(submission_answered(answer, max_wait));
@@ -495,7 +498,8 @@ mod tests {
         let refused = Error::Unauthenticated("the token has ended".into());
         for was_accepted in [false, true] {
             let (outbound, _wire) = mpsc::channel(WINDOW);
-            let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+            let mut backlog = Backlog::default();
+            let mut window = Window::new("p".into());
             let (answer, mut answered) = oneshot::channel();
             backlog.push(submission_answered(answer, Duration::from_secs(60)));
             backlog.push(submission());
@@ -533,7 +537,8 @@ mod tests {
     #[test]
     fn sequences_are_not_reused_after_ambiguous_rejections() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
-        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+        let mut backlog = Backlog::default();
+        let mut window = Window::new("p".into());
         (0..3).for_each(|_| backlog.push(submission()));
         window.send(&mut backlog, &outbound, Instant::now());
         for code in [Code::InvalidArgument, Code::InvalidArgument, Code::FailedPrecondition] {
@@ -547,13 +552,15 @@ mod tests {
     #[test]
     fn a_resent_request_may_not_overtake_refused_messages() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
-        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+        let mut backlog = Backlog::default();
+        let mut window = Window::new("p".into());
         let mut merged = submission();
         merged.absorb(submission());
         backlog.push(merged);
         backlog.push(submission());
         window.send(&mut backlog, &outbound, Instant::now());
-        let (first, second) = (wire.try_recv().unwrap(), wire.try_recv().unwrap());
+        let first = wire.try_recv().unwrap();
+        let second = wire.try_recv().unwrap();
         assert!(!first.follows_refusal && !second.follows_refusal);
         window.confirm(refused(&first, Code::InvalidArgument)).unwrap();
 

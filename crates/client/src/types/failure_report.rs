@@ -23,9 +23,11 @@ pub struct FailureReport {
 impl FailureReport {
     /// Describes `error` and its chain of [sources](Error::source), separated by colons.
     pub fn from_error(error: &dyn Error) -> FailureReport {
-        let (mut text, mut source) = (error.to_string(), error.source());
+        let mut text = error.to_string();
+        let mut source = error.source();
         while let Some(cause) = source.filter(|_| text.len() < ERROR_BYTES_MAX) {
-            (text, source) = (format!("{text}: {cause}"), cause.source());
+            text = format!("{text}: {cause}");
+            source = cause.source();
         }
         text.as_str().into()
     }

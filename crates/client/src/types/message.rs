@@ -100,7 +100,8 @@ impl PublishMessage {
 
     /// Sets the delay in milliseconds. The client does not validate the value.
     pub fn delay_ms(mut self, delay_ms: i64) -> PublishMessage {
-        (self.timing.visible, self.timing.from_x_delay) = (Some(Visible::DelayMs(delay_ms)), false);
+        self.timing.visible = Some(Visible::DelayMs(delay_ms));
+        self.timing.from_x_delay = false;
         self
     }
 

@@ -75,7 +75,8 @@ impl From<v1::PublishResult> for PublishOutcome {
             (outcome, Some(handle)) => {
                 let original_state = decode_original_state(result.original_state);
                 let additional = result.additional.into_iter().map(StoredCopy::from).collect();
-                let (duplicate, conflict) = (result.duplicate, result.conflict);
+                let duplicate = result.duplicate;
+                let conflict = result.conflict;
                 let published = Published { handle, duplicate, original_state, conflict, additional };
                 match outcome {
                     v1::PublishOutcome::Duplicate => PublishOutcome::Duplicate(published),

@@ -15,7 +15,8 @@ impl Client {
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn job_history(&self, handle: &v1::Handle) -> Result<v1::GetJobHistoryResponse, Error> {
         self.core.scope.check_handle(&handle.namespace)?;
-        let (queue, sequence) = (handle.queue.clone(), handle.sequence);
+        let queue = handle.queue.clone();
+        let sequence = handle.sequence;
         self.read(v1::GetJobHistoryRequest { queue, sequence, message_id: String::new() }).await
     }
 
@@ -41,7 +42,8 @@ impl Client {
         states: &[v1::MessageState],
         retrying: bool,
     ) -> Result<v1::ListErrorGroupsResponse, Error> {
-        let (queue, states) = (queue.unwrap_or_default().into(), states.iter().map(|&state| state.into()).collect());
+        let queue = queue.unwrap_or_default().into();
+        let states = states.iter().map(|&state| state.into()).collect();
         let mut responses = self.read(v1::ListErrorGroupsRequest { queue, states, retrying }).await?;
         while let Some(response) = responses.message().await.map_err(|status| Error::from_status(&status))? {
             if response.done {

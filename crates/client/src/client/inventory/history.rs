@@ -21,7 +21,8 @@ impl Client {
         queue: impl Into<String>,
         message_id: impl Into<String>,
     ) -> Result<v1::GetHistoryResponse, Error> {
-        let (queue, message_id) = (queue.into(), message_id.into());
+        let queue = queue.into();
+        let message_id = message_id.into();
         self.read(v1::GetHistoryRequest { queue, message_id, sequence: 0 }).await
     }
 
@@ -32,7 +33,8 @@ impl Client {
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn history_by_handle(&self, handle: &v1::Handle) -> Result<v1::GetHistoryResponse, Error> {
         self.core.scope.check_handle(&handle.namespace)?;
-        let (queue, sequence) = (handle.queue.clone(), handle.sequence);
+        let queue = handle.queue.clone();
+        let sequence = handle.sequence;
         self.read(v1::GetHistoryRequest { queue, message_id: String::new(), sequence }).await
     }
 
@@ -49,7 +51,8 @@ impl Client {
         outcomes: &[v1::HistoryEventKind],
         limit: usize,
     ) -> Result<v1::ListFinishedJobsResponse, Error> {
-        let (mut jobs, mut page_token) = (Vec::<v1::FinishedJob>::new(), String::new());
+        let mut jobs = Vec::<v1::FinishedJob>::new();
+        let mut page_token = String::new();
         loop {
             let outcomes = outcomes.iter().map(|&outcome| i32::from(outcome)).collect();
             let page_size = u32::try_from(limit - jobs.len()).unwrap_or(PAGE).clamp(1, PAGE);

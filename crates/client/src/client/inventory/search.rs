@@ -23,7 +23,8 @@ impl Client {
         filter: Filter,
         limit: u32,
     ) -> Result<BoxStream<'static, Result<v1::SearchProgress, Error>>, Error> {
-        let (queue, filter) = (queue.unwrap_or_default().to_owned(), Some(filter.into_proto()));
+        let queue = queue.unwrap_or_default().to_owned();
+        let filter = Some(filter.into_proto());
         let updates = self.read(v1::SearchMessagesRequest { queue, filter, limit }).await?;
         let progress = stream::try_unfold((updates, false), |(mut updates, was_done)| async move {
             if was_done {
