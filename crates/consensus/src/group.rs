@@ -174,8 +174,8 @@ impl Group {
         };
         Box::pin(async move {
             let bootstraps = may_bootstrap && write_first_membership(log, &bootstrap_nodes).await?;
-            let (announcements, activity) =
-                (self.announcements.for_namespace(), self.hibernation().timers().activity().clone());
+            let announcements = self.announcements.for_namespace();
+            let activity = self.hibernation().timers().activity().clone();
             let pool = self.inner.prefetch_pool.clone();
             let group = Group::open(options, announcements, self.reports.clone(), activity, pool, registry).await?;
             group.hibernation().timers().set(TimerMode::Waiting);
@@ -210,8 +210,10 @@ impl Group {
             namespace_announcements: (!is_system).then(|| announcements.clone()),
         });
         let ReplicaStores { mut log, state, gate } = options.stores;
-        let (reader, corruption) = (state.reader(), state.resources().corruption().clone());
-        let (tasks, retention) = (TaskScope::default(), LogRetention::default());
+        let reader = state.reader();
+        let corruption = state.resources().corruption().clone();
+        let tasks = TaskScope::default();
+        let retention = LogRetention::default();
         let disk_full = DiskFullRetry::new(tasks.clone());
         let prefetcher = Prefetcher::new(prefetch_pool.clone(), &state);
         let mut state_machine = StateMachine::open(state, observer, registry)?

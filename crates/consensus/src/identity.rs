@@ -311,7 +311,8 @@ impl ClusterIdentity {
             let known = self.inner.known.read();
             (known.id, known.began_empty, known.bootstraps, known.is_fenced)
         };
-        let (node, caller) = (route.to_node_id, route.from_node_id);
+        let node = route.to_node_id;
+        let caller = route.from_node_id;
         let has_vote = has_log || !began_empty;
         let rejects_data = is_fenced && matches!(purpose, Purpose::Append | Purpose::Snapshot);
         match (own, route.cluster_id) {
@@ -424,7 +425,8 @@ mod tests {
 
     #[test]
     fn a_fenced_node_rejects_data_and_still_learns_that_it_lost_its_disk() {
-        let (empty, informed) = (of(0), of(7));
+        let empty = of(0);
+        let informed = of(7);
         empty.began_empty();
         empty.set_fenced(true);
         for leader in [of(0), of(7)] {
@@ -484,7 +486,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_that_lost_its_disk_rejects_calls_and_fails() {
-        let (empty, leader) = (of(0), of(7));
+        let empty = of(0);
+        let leader = of(7);
         empty.began_empty();
         leader.learn(Some(7), &[1, 2]);
         let forgotten = IdentityError::Forgotten { node: 2, cluster: 7 };
@@ -499,7 +502,8 @@ mod tests {
 
     #[test]
     fn a_bootstrapping_node_survives_calls_from_another_cluster() {
-        let (bootstrap_node, other) = (of(0), of(7));
+        let bootstrap_node = of(0);
+        let other = of(7);
         bootstrap_node.began_empty();
         bootstrap_node.bootstraps(true);
         other.learn(Some(7), &[1, 2]);

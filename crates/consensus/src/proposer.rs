@@ -335,7 +335,8 @@ impl Worker {
         self.metrics.bytes.observe(payload.len() as f64);
 
         let (responder, complete) = ProgressResponder::complete_only();
-        let (raft, proposed_at) = (self.raft.clone(), Instant::now());
+        let raft = self.raft.clone();
+        let proposed_at = Instant::now();
         let write =
             raft.write(Proposal::new(payload)).with_leader(leader.to_committed_leader_id()).responder(responder).await;
         let outcome = async move {

@@ -59,7 +59,9 @@ fn most_common(sources: &[Source]) -> Option<(i64, i64)> {
     let end = |source: &Source| (source.upper_us + TOLERANCE_US, true);
     let mut edges: Vec<(i64, bool)> = sources.iter().flat_map(|source| [begin(source), end(source)]).collect();
     edges.sort_unstable();
-    let (mut inside, mut most, mut overlap) = (0, 0, None);
+    let mut inside = 0;
+    let mut most = 0;
+    let mut overlap = None;
     for (place, (at_us, is_end)) in edges.iter().enumerate() {
         if *is_end {
             inside -= 1;

@@ -44,10 +44,12 @@ impl DriftEstimator {
     pub fn observe(&mut self, now_us: i64, offset_us: i64) -> Option<i64> {
         let observation = Observation { at_us: now_us, offset_us };
         let (Some(last), Some(begin)) = (self.last, self.begin) else {
-            (self.last, self.begin) = (Some(observation), Some(observation));
+            self.last = Some(observation);
+            self.begin = Some(observation);
             return None;
         };
-        let (passed_us, change_us) = (now_us - last.at_us, offset_us - last.offset_us);
+        let passed_us = now_us - last.at_us;
+        let change_us = offset_us - last.offset_us;
         if passed_us < INTERVAL_US_MIN {
             return None;
         }
@@ -80,7 +82,8 @@ impl DriftEstimator {
     /// change in offset is ignored, because even correct clocks can be off by that much.
     fn lasting_drift_ppm(&self) -> i64 {
         let (Some(begin), Some(last)) = (self.begin, self.last) else { return 0 };
-        let (passed_us, change_us) = (last.at_us - begin.at_us, last.offset_us - begin.offset_us);
+        let passed_us = last.at_us - begin.at_us;
+        let change_us = last.offset_us - begin.offset_us;
         let certain_us = change_us.signum() * (change_us.abs() - TOLERANCE_US).max(0);
         // This cannot overflow, because clocks drift by a few hours at most within the one-day window.
         if passed_us > 0 { certain_us * 1_000_000 / passed_us } else { 0 }

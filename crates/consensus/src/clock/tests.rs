@@ -39,7 +39,8 @@ async fn time_from_a_trusted_clock_is_continuous_across_leader_changes() {
         assert_eq!(cluster.nodes[&node].status().mode, ClockMode::Holdover, "node {node}");
     }
     // Restart all nodes. Each node uses its host's monotonic clock to measure how long it was down.
-    let (before, applied) = (cluster.error(), cluster.cluster_us() - 30 * SECOND);
+    let before = cluster.error();
+    let applied = cluster.cluster_us() - 30 * SECOND;
     cluster.pass(10 * SECOND);
     (1..=3).for_each(|node| cluster.restart(node, applied));
     cluster.nodes[&3].stamp().await.unwrap();
@@ -91,7 +92,8 @@ fn cluster_time_slews_when_all_clocks_step_by_a_minute() {
             let from = cluster.elapsed;
             cluster.round();
             cluster.pass(ROUND);
-            let (passed, advanced) = (cluster.elapsed - from, cluster.cluster_us() - before);
+            let passed = cluster.elapsed - from;
+            let advanced = cluster.cluster_us() - before;
             before += advanced;
             // Allow 3% for slewing, plus a small margin for the drift estimate.
             assert!((advanced - passed).abs() <= passed * 31 / 1000, "{advanced} in {passed}");
@@ -234,7 +236,8 @@ fn a_new_member_with_a_correct_clock_takes_over_without_any_error() {
     for first_polled in [vec![1], vec![2, 3, 1]] {
         for latency in [(MS, 9 * MS), (9 * MS, MS)] {
             let mut cluster = Cluster::new(4);
-            (cluster.down, cluster.learners) = ([4].into(), [4].into());
+            cluster.down = [4].into();
+            cluster.learners = [4].into();
             cluster.run(2 * SECOND);
             cluster.down.clear();
             first_polled.iter().for_each(|peer| poll(&mut cluster, 4, *peer, latency));

@@ -191,7 +191,9 @@ impl Bootstrap {
         let others = members.iter().filter(|(node_id, _)| **node_id != self.node_id);
         let asked = others.map(|(node_id, address)| {
             let request = AnnounceRequest { route: Some(self.network.route_to(*node_id)), bootstraps: true };
-            let (node_id, address, links) = (*node_id, address.peer.clone(), self.network.links().clone());
+            let node_id = *node_id;
+            let address = address.peer.clone();
+            let links = self.network.links().clone();
             async move {
                 let answer = fetch_announcement(&links, &address, request, RESPONSE_TIMEOUT).await;
                 (node_id, answer.map(|answer| answer.announcement))

@@ -82,7 +82,10 @@ struct Inner {
 
 impl CatalogSync {
     pub(crate) fn new(system: SystemReplica, reload: Reload) -> CatalogSync {
-        let (has_started, has_caught_up, is_removed, leader_commit) = Default::default();
+        let has_started = Default::default();
+        let has_caught_up = Default::default();
+        let is_removed = Default::default();
+        let leader_commit = Default::default();
         CatalogSync(Arc::new(Inner { system, reload, has_started, has_caught_up, is_removed, leader_commit }))
     }
 

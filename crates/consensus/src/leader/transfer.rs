@@ -155,7 +155,8 @@ impl LeadershipTransfer {
     ) -> Result<NodeId, MembershipError> {
         let begun = Instant::now();
         let committed_index = self.raft.metrics().borrow_watched().local_committed.map_or(0, |entry| entry.index);
-        let (mut attempts, mut transfers) = (0, 0);
+        let mut attempts = 0;
+        let mut transfers = 0;
         loop {
             let members = match self.view.current() {
                 Err(MembershipError::NotLeader) => return self.other_leader().ok_or(MembershipError::NotLeader),

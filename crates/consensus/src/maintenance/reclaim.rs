@@ -135,11 +135,13 @@ pub async fn bound_log(
 async fn shrink_log(groups: &[Group], limit: u64, unarchived: Unarchived) -> Result<(), ReclaimError> {
     let Some((logs, group_id)) = groups.first().map(|group| (group.logs(), group.group_id)) else { return Ok(()) };
     let retained_up_to = limit.saturating_mul(RETENTION_FACTOR);
-    let (used, limit) = (logs.used_bytes(), limit.max(logs.idle_bytes()));
+    let used = logs.used_bytes();
+    let limit = limit.max(logs.idle_bytes());
     if used <= limit {
         return Ok(());
     }
-    let (mut outcome, mut purging) = (Ok(()), Vec::new());
+    let mut outcome = Ok(());
+    let mut purging = Vec::new();
     for group in groups.iter().filter(|group| used > retained_up_to || !group.snapshots().retains_log()) {
         let is_deferred = group.purges().is_deferred();
         let is_forced = is_deferred && unarchived == Unarchived::Purge && group.purges().archive_lag() >= ARCHIVE_GRACE;

@@ -96,7 +96,8 @@ impl SalvagedReplica {
         let is_voter = membership.voter_ids().any(|voter| voter == node_id);
         let committed_index = initial.local_committed().map(|committed| committed.index);
         let next_index = committed_index.map_or(0, |index| index + 1);
-        let (committed_index, term) = (committed_index.unwrap_or(0), initial.vote_ref().leader_id.term);
+        let committed_index = committed_index.unwrap_or(0);
+        let term = initial.vote_ref().leader_id.term;
         let newest_format = state.store().resources().newest_format();
         let recovery_point_ms =
             read_recovery_point_ms(state.store(), newest_format, state.machine().now_ms()).map_err(io::Error::other)?;

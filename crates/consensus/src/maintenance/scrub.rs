@@ -121,7 +121,8 @@ impl ReplicaScrub {
     }
 
     async fn step_log(&mut self) -> Result<u64, ScrubError> {
-        let (logs, group_id) = (self.group.logs(), self.group.group_id);
+        let logs = self.group.logs();
+        let group_id = self.group.group_id;
         let corrupt =
             |reason| ScrubError::Corrupt(Corruption { part: CorruptPart::Log, reason, signal: logs.corruption() });
         // Log entries that have been purged or truncated since the scrub started are skipped.

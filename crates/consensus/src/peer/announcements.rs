@@ -301,7 +301,8 @@ pub(crate) async fn fetch_announcement(
         Ok(response) => {
             let response = response.into_inner();
             check_peer_format(response.command_format)?;
-            let (clock, recovers) = (response.clock.map(Reading::from), response.recovers);
+            let clock = response.clock.map(Reading::from);
+            let recovers = response.recovers;
             Ok(Answer { announcement: response.into(), clock, recovers })
         }
         Err(status) => {

@@ -47,7 +47,8 @@ impl Retry {
     /// Records the outcome of an attempt.
     pub(super) fn record(&mut self, succeeded: bool) {
         if succeeded {
-            (self.failures, self.not_before) = (0, None);
+            self.failures = 0;
+            self.not_before = None;
             return;
         }
         let longest = if self.is_namespace { NAMESPACE_DELAY_MAX } else { DELAY_MAX };

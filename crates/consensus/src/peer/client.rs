@@ -61,7 +61,8 @@ impl PeerClient {
             Ok(Err(status)) => Err(unreachable(link, &status).into()),
             Err(_) => {
                 link.failed(&Status::deadline_exceeded("the request timed out"));
-                let (id, target) = (self.route.from_node_id, self.route.to_node_id);
+                let id = self.route.from_node_id;
+                let target = self.route.to_node_id;
                 Err(Timeout { action, id, target, timeout: limit }.into())
             }
         }

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn a_follower_helps_only_while_the_leader_cannot_commit_without_it() {
-        let (mut watch, start) = (CommitWatch::default(), Instant::now());
+        let mut watch = CommitWatch::default();
+        let start = Instant::now();
         let id = |index| Some(LogId { index, ..LogId::default() });
         for (seconds, previous, committed, leader_last_index, is_needed, reason) in [
             (0, 10, 20, 20, false, "idle"),
@@ -64,7 +65,8 @@ mod tests {
             (19, 30, 30, 31, true, "stalled again"),
             (20, 31, 35, 36, false, "committing without this follower"),
         ] {
-            let (previous, leader_commit) = (id(previous), id(committed));
+            let previous = id(previous);
+            let leader_commit = id(committed);
             let request = AppendEntries { previous, leader_commit, leader_last_index, ..AppendEntries::default() };
             assert_eq!(watch.is_needed(&request, start + Duration::from_secs(seconds)), is_needed, "{reason}");
         }

@@ -101,9 +101,13 @@ pub(crate) struct PeerGroup {
 impl PeerGroups {
     /// Creates an empty set of groups for the local node `node`.
     pub fn new(node: NodeId, metrics: PeerMetrics) -> Self {
-        let (transport, reports) = (Arc::new(Tcp::default()), Reports::new(node, 0));
-        let (identity, announcer) = (ClusterIdentity::default(), Announcer::default());
-        let (announcements, refusal_warnings, groups) = Default::default();
+        let transport = Arc::new(Tcp::default());
+        let reports = Reports::new(node, 0);
+        let identity = ClusterIdentity::default();
+        let announcer = Announcer::default();
+        let announcements = Default::default();
+        let refusal_warnings = Default::default();
+        let groups = Default::default();
         let is_deleted = Arc::new(|_| false);
         Self {
             node,
@@ -178,11 +182,15 @@ impl PeerGroups {
         gate: RecoveryGate,
         timers: RaftTimers,
     ) {
-        let (transport, dead_leaders) = (self.transport.clone(), self.metrics.dead_leaders.clone());
+        let transport = self.transport.clone();
+        let dead_leaders = self.metrics.dead_leaders.clone();
         let failover = Failover::new(raft.clone(), dead_leaders, transport, gate.clone(), timers.clone());
-        let (receiving, removed) = Default::default();
+        let receiving = Default::default();
+        let removed = Default::default();
         let history = HistoryCheck::new(raft.clone());
-        let (node, identity, announcer) = (self.node, self.identity.clone(), self.announcer.clone());
+        let node = self.node;
+        let identity = self.identity.clone();
+        let announcer = self.announcer.clone();
         let peer_group = PeerGroup {
             node,
             id: group,

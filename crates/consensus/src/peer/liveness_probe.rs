@@ -134,7 +134,8 @@ mod tests {
     #[tokio::test]
     async fn only_accepted_connections_count_toward_a_majority() {
         let (_listener, open) = listener().await;
-        let (transport, addresses) = (Tcp::default(), vec![open, "127.0.0.1:0".to_owned()]);
+        let transport = Tcp::default();
+        let addresses = vec![open, "127.0.0.1:0".to_owned()];
         assert!(!enough_accept(&transport, addresses.clone(), 2).await);
         // A connection can time out on a busy host.
         let accepted = async { while !enough_accept(&transport, addresses.clone(), 1).await {} };

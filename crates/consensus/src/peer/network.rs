@@ -86,7 +86,8 @@ impl PeerNetwork {
 
     /// Returns the routing header for a request to another member.
     pub(crate) fn route_to(&self, to_node_id: NodeId) -> wire::Route {
-        let (group_id, from_node_id) = (self.group, self.node);
+        let group_id = self.group;
+        let from_node_id = self.node;
         self.identity.stamp(wire::Route {
             group_id,
             from_node_id,

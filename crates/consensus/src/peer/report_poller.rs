@@ -38,7 +38,9 @@ pub(crate) async fn run(raft: &Raft, network: &PeerNetwork, reports: &Reports) {
             pollers.entry(node_id).or_insert_with(|| {
                 // Dropping the `JoinSet` aborts the task.
                 let mut task = JoinSet::new();
-                let (raft, reports, network) = (raft.clone(), reports.clone(), network.clone());
+                let raft = raft.clone();
+                let reports = reports.clone();
+                let network = network.clone();
                 let poller = Poller { raft, reports, network, node_id, address: address.clone(), max_wait };
                 task.spawn(async move { futures::future::join(poller.poll(), poller.probe(probe_interval)).await });
                 (address, task)
@@ -66,7 +68,8 @@ impl Poller {
         let Poller { raft, reports, network, node_id, address, max_wait } = self;
         let Ok(link) = network.links().link(&address.peer) else { return };
 
-        let (mut known_version, mut has_failed) = (None, false);
+        let mut known_version = None;
+        let mut has_failed = false;
         let mut answered_membership = None;
         loop {
             let membership =
@@ -75,7 +78,8 @@ impl Poller {
             match tokio::time::timeout(*max_wait, link.reports().report(request)).await {
                 Ok(Ok(response)) => {
                     let response = response.into_inner();
-                    (known_version, has_failed) = (Some(response.version), false);
+                    known_version = Some(response.version);
+                    has_failed = false;
                     reports.record_removal(*node_id, response.caller_is_removed);
                     reports.record_newer_members(*node_id, response.newer_members);
                     answered_membership = membership;

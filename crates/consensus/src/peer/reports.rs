@@ -82,7 +82,8 @@ impl Reports {
             let report = next(own);
             let is_new = **own != report;
             if is_new {
-                (*version, *own) = (version.wrapping_add(1), Arc::new(report));
+                *version = version.wrapping_add(1);
+                *own = Arc::new(report);
             }
             is_new
         });
@@ -239,7 +240,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_latest_reported_term_determines_the_leader() {
-        let (reports, address) = (Reports::new(1, 1), NodeAddress { peer: "a:1".into(), client: "a:2".into() });
+        let reports = Reports::new(1, 1);
+        let address = NodeAddress { peer: "a:1".into(), client: "a:2".into() };
         let leadership = reports.leadership(7);
         let leader = || leadership.borrow().leader.as_ref().map(|(node_id, _)| *node_id);
         reports.record(2, &address, leading(7, 4));
@@ -257,7 +259,8 @@ mod tests {
 
     #[test]
     fn a_leader_covers_the_voters_that_it_is_connected_to_in_both_directions() {
-        let (reports, address) = (Reports::new(1, 1), NodeAddress { peer: "a:1".into(), client: "a:2".into() });
+        let reports = Reports::new(1, 1);
+        let address = NodeAddress { peer: "a:1".into(), client: "a:2".into() };
         let hear = |node_id, peers: &[NodeId]| {
             let report = Report { reachable: peers.into(), connected: peers.into(), ..Report::default() };
             reports.record(node_id, &address, Some(report));
@@ -277,7 +280,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_report_poll_waits_for_a_change() {
-        let (reports, max_wait) = (Reports::new(1, 1), Duration::from_secs(1));
+        let reports = Reports::new(1, 1);
+        let max_wait = Duration::from_secs(1);
         let (version, _) = reports.wait_for_change(None, max_wait).await.unwrap();
         reports.publish(Report::default());
         assert!(reports.wait_for_change(Some(version), max_wait).await.is_none());

@@ -45,8 +45,8 @@ impl Queues {
     /// Creates both queues. The priority queue holds up to `commands_max` commands, and the fair queue accepts up to
     /// `commands_max` commands from a single [`FairnessKey`].
     pub(super) fn new(commands_max: usize) -> (Queues, Batcher) {
-        let ((first, first_waiting), (others, others_waiting)) =
-            (mpsc::channel(commands_max), mpsc::unbounded_channel());
+        let (first, first_waiting) = mpsc::channel(commands_max);
+        let (others, others_waiting) = mpsc::unbounded_channel();
         let capacity = Shares::new(2 * commands_max * PERMIT_WEIGHT_MIN);
         (Queues { first, others, capacity }, Batcher::new(first_waiting, others_waiting))
     }
@@ -193,7 +193,8 @@ impl Batcher {
 
     fn finish(&mut self) -> Vec<BatchItem> {
         let batch = std::mem::take(&mut self.current);
-        (self.weight, self.is_urgent) = (0, false);
+        self.weight = 0;
+        self.is_urgent = false;
         if let Some(overflow) = self.overflow.take() {
             self.add(overflow);
         }

@@ -152,7 +152,8 @@ impl FairQueue {
         let (served, key) = self.ready.pop_first()?;
         let lane = self.lanes.get_mut(&key)?;
         let mut pending = lane.waiting.pop_front()?.pending;
-        let (work, weight) = (Work::of(&pending.command), pending.weight);
+        let work = Work::of(&pending.command);
+        let weight = pending.weight;
         let units = match lane.peak_of(work) {
             None if work == Work::Step => COST_IN_FLIGHT_MAX,
             None => 0,
@@ -324,7 +325,9 @@ mod tests {
 
     #[test]
     fn a_new_key_gets_an_equal_share_during_a_flood() {
-        let (mut fair_queue, large, small) = (FairQueue::default(), publish("", 10), publish("", 1));
+        let mut fair_queue = FairQueue::default();
+        let large = publish("", 10);
+        let small = publish("", 1);
         fair_queue.submit("eve", 1000, &large);
         assert_eq!(fair_queue.among_next(500, &large), 500);
         fair_queue.submit("ann", 1000, &small);
@@ -355,7 +358,8 @@ mod tests {
 
     #[test]
     fn a_throttled_key_keeps_its_order_and_blocks_no_other() {
-        let (mut fair_queue, step) = (FairQueue::default(), Command::MutateMatching(MutateMatching::default()));
+        let mut fair_queue = FairQueue::default();
+        let step = Command::MutateMatching(MutateMatching::default());
         fair_queue.submit("eve", 2, &step);
         fair_queue.submit("eve", 1, &publish("", 1));
         let (_, first) = fair_queue.pop().unwrap();
@@ -368,7 +372,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn expensive_work_causes_a_cooldown_only_under_contention() {
-        let (mut fair_queue, took) = (FairQueue::default(), Duration::from_millis(20));
+        let mut fair_queue = FairQueue::default();
+        let took = Duration::from_millis(20);
         fair_queue.submit("eve", 2, &publish("wide", 1));
         let ticket = fair_queue.pop().unwrap().1;
         tokio::time::advance(took).await;
@@ -389,7 +394,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_key_is_limited_to_one_large_request_only_under_contention() {
-        let (mut fair_queue, large) = (FairQueue::default(), publish("", PUBLISH_MESSAGES_MAX));
+        let mut fair_queue = FairQueue::default();
+        let large = publish("", PUBLISH_MESSAGES_MAX);
         fair_queue.submit("ann", 1, &publish("", 1));
         assert_eq!(fair_queue.round(None), 1);
         fair_queue.submit("eve", 10, &large);

@@ -177,7 +177,8 @@ pub fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
         PayloadRecord::Membership(record) => EntryPayload::Membership(membership(record)?),
     };
     let entry = Entry { log_id, payload };
-    let (actual, expected) = (entry_checksum(&entry), record.checksum);
+    let actual = entry_checksum(&entry);
+    let expected = record.checksum;
     if actual == expected { Ok(entry) } else { Err(CodecError::Checksum { index: log_id.index, actual, expected }) }
 }
 

@@ -37,9 +37,11 @@ pub struct Leadership {
 pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, timers: RaftTimers) -> watch::Receiver<Leadership> {
     let mut metrics = raft.server_metrics();
     let mut foreign = identity.foreign();
-    let (raft, own_id) = (raft.clone(), *raft.node_id());
+    let own_id = *raft.node_id();
+    let raft = raft.clone();
     let (sender, receiver) = watch::channel(Leadership::default());
-    let (progress, max_wait) = (raft.metrics(), leader_timeout(&raft));
+    let progress = raft.metrics();
+    let max_wait = leader_timeout(&raft);
     let mut timer_mode = timers.watch();
     let following = async move {
         // The current term and the time since which this node has needed its timers. Set only while this node is the

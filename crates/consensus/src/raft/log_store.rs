@@ -162,7 +162,10 @@ impl LogStore {
     /// [`Self::mark_complete`] is called.
     pub(crate) fn start_empty(&self) {
         let mut shared = self.shared.lock();
-        (shared.committed, shared.purged, shared.last, shared.is_detached) = (None, None, None, true);
+        shared.committed = None;
+        shared.purged = None;
+        shared.last = None;
+        shared.is_detached = true;
     }
 
     /// Durably marks the log as lacking acknowledged entries. Does not touch the entries that [`Self::start_empty`]

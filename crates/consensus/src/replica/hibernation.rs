@@ -111,7 +111,8 @@ impl Hibernation {
     /// needed only when the reports change.
     pub fn update(&self, reports: &PeerReports) -> HibernationStatus {
         let mut state = self.state.lock();
-        let (observed, now) = (self.observe(), Instant::now());
+        let observed = self.observe();
+        let now = Instant::now();
         let idle = observed.applied_at.map(|index| state.idle.filter(|(at, _)| *at == index).unwrap_or((index, now)));
         state.idle = idle;
         let idle_at_index = idle.filter(|(_, since)| now - *since >= IDLE).map(|(index, _)| index);
@@ -273,8 +274,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn timer_slots_are_limited_and_rotate() {
-        let (mut slots, time) = (TimerSlots::default(), Duration::from_secs(2));
-        let (wanting, mut have_run): (BTreeSet<GroupId>, _) = ((0..250).collect(), BTreeSet::new());
+        let mut slots = TimerSlots::default();
+        let time = Duration::from_secs(2);
+        let wanting: BTreeSet<GroupId> = (0..250).collect();
+        let mut have_run = BTreeSet::new();
         for _ in 0..3 {
             slots.share(&wanting, time);
             let running: Vec<_> = wanting.iter().copied().filter(|id| slots.of(*id) == TimerMode::Running).collect();

@@ -20,7 +20,8 @@ impl TaskScope {
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         // Box the future to save memory. Otherwise, the async block below would reserve space for it twice: once as a
         // captured variable and once while awaiting it.
-        let (token, task) = (self.cancelled.clone(), Box::pin(task));
+        let token = self.cancelled.clone();
+        let task = Box::pin(task);
         let scoped = async move {
             tokio::select! {
                 // Check for cancellation first, so that the task does not mistake Raft's shutdown for a failure.

@@ -103,7 +103,9 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
 async fn a_new_cluster_applies_its_first_command_with_the_newest_common_format() {
     let mut cluster = TestCluster::new(1, undisturbed_options());
     cluster.start_all().await;
-    let (raft, registry, announcements) = (cluster.raft(1), prometheus::Registry::new(), Announcements::default());
+    let raft = cluster.raft(1);
+    let registry = prometheus::Registry::new();
+    let announcements = Announcements::default();
     let own = Announcement { command_format: NEXT_FORMAT, ..Announcement::default() };
     announcements.record(1, own);
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());

@@ -59,7 +59,9 @@ impl Proxy {
     }
 
     fn run(&mut self, listener: TcpListener) {
-        let (target, line, held) = (self.target.clone(), self.line, self.held.subscribe());
+        let target = self.target.clone();
+        let line = self.line;
+        let held = self.held.subscribe();
         self.running = Some(tokio::spawn(async move {
             // Aborting this task drops the `JoinSet`, which closes all connections.
             let mut connections = JoinSet::new();

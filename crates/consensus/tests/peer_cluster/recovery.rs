@@ -108,7 +108,8 @@ async fn a_node_has_caught_up_once_it_has_applied_the_leaders_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_learns_of_the_loss_that_a_voter_has_accepted() {
     let mut cluster = TestCluster::new(2, undisturbed_options());
-    let (leader, voter) = (RecoveryGate::default(), RecoveryGate::default());
+    let leader = RecoveryGate::default();
+    let voter = RecoveryGate::default();
     voter.accepted_loss().record(0);
     cluster.gates.extend([(1, leader.clone()), (2, voter)]);
     cluster.start_all().await;
@@ -124,7 +125,8 @@ async fn a_follower_begins_recovery_only_if_it_lacks_what_it_acknowledged_to_its
     cluster.start_all().await;
     let last = cluster.raft(1).client_write(stores::queue()).await.unwrap().log_id;
     cluster.wait(RECOVERING, "the entries are applied", |m| m.last_applied >= Some(last)).await;
-    let (term, log) = (last.leader_id.term, &cluster.nodes[&RECOVERING].log);
+    let term = last.leader_id.term;
+    let log = &cluster.nodes[&RECOVERING].log;
     // The last case finds the gate closed but the log unmarked, as a concurrent stream would.
     for (sender_term, missing, recovers) in [(term, 0, false), (term - 1, 1, false), (term, 1, true), (term, 1, true)] {
         log.mark_complete().await.unwrap();
@@ -145,7 +147,8 @@ async fn a_replica_without_its_state_store_stops_voting_if_its_log_was_rolled_ba
         cluster.start_all().await;
         let last = cluster.raft(1).client_write(stores::queue()).await.unwrap().log_id;
         cluster.wait(RECOVERING, "the entries are applied", |m| m.last_applied >= Some(last)).await;
-        let (term, log) = (last.leader_id.term, &cluster.nodes[&RECOVERING].log);
+        let term = last.leader_id.term;
+        let log = &cluster.nodes[&RECOVERING].log;
         log.mark_complete().await.unwrap();
 
         send_heartbeat(&cluster, term, LogId { term: 1, node_id: 1, index: stored.index }).await;

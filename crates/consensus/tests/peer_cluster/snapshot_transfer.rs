@@ -102,7 +102,8 @@ async fn a_node_that_missed_1024_leader_changes_refuses_a_snapshot_until_the_los
     let source = cluster.raft(2);
     for (changes, is_loss_accepted, is_refused) in [(1023, false, false), (1024, false, true), (1025, true, false)] {
         // Only node 2 receives the first entry of each new term.
-        let (last, term) = (Some(after(changes)), after(changes).leader_id.term);
+        let last = Some(after(changes));
+        let term = after(changes).leader_id.term;
         let entries = (1..=changes).map(|n| Entry { log_id: after(n), payload: EntryPayload::Blank }).collect();
         let request =
             AppendEntriesRequest { vote: vote(term, 1, true), prev_log_id: Some(shared), entries, leader_commit: last };

@@ -211,7 +211,8 @@ async fn an_append_request_does_not_skip_purged_entries() {
 async fn groups_on_one_log_are_independent() {
     let directory = tempfile::tempdir().unwrap();
     let log = open_log(directory.path(), 1 << 20);
-    let (mut one, mut two) = (LogStore::open(log.clone(), 1).unwrap(), LogStore::open(log.clone(), 2).unwrap());
+    let mut one = LogStore::open(log.clone(), 1).unwrap();
+    let mut two = LogStore::open(log.clone(), 2).unwrap();
     append(&mut one, entries(1, 0..10)).await;
     append(&mut two, entries(7, 0..3)).await;
     one.save_vote(&vote(1, 1, true)).await.unwrap();
@@ -220,7 +221,8 @@ async fn groups_on_one_log_are_independent() {
     drop((one, two, log));
 
     let log = open_log(directory.path(), 1 << 20);
-    let (mut one, mut two) = (LogStore::open(log.clone(), 1).unwrap(), LogStore::open(log, 2).unwrap());
+    let mut one = LogStore::open(log.clone(), 1).unwrap();
+    let mut two = LogStore::open(log, 2).unwrap();
     assert_eq!(one.try_get_log_entries(..).await.unwrap(), entries(1, 5..10));
     assert_eq!(two.try_get_log_entries(..).await.unwrap(), entries(7, 0..3));
     assert_eq!(one.read_vote().await.unwrap(), Some(vote(1, 1, true)));

@@ -137,7 +137,8 @@ async fn crashes_and_restarts_at_any_point_produce_the_same_rows() {
 #[tokio::test]
 async fn a_restart_reports_the_last_flushed_position_and_replays_to_the_same_rows() {
     let workload = Workload::new(21, ENTRIES);
-    let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let mut machine = open_state(directory.path()).unwrap();
     apply(&mut machine, &workload.entries[..200]).await.unwrap();
     machine.store().flush().unwrap();
@@ -187,7 +188,8 @@ async fn a_snapshot_made_while_entries_are_applied_is_the_state_at_its_position(
 #[tokio::test]
 async fn an_installed_snapshot_replaces_the_machine_its_readers_and_its_snapshot() {
     let workload = Workload::new(41, ENTRIES);
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let mut source = open_state(from.path()).unwrap();
     apply(&mut source, &workload.entries).await.unwrap();
     let snapshot = source.get_snapshot_builder().await.build_snapshot().await.unwrap();
@@ -219,7 +221,8 @@ async fn an_installed_snapshot_replaces_the_machine_its_readers_and_its_snapshot
 #[tokio::test]
 async fn a_snapshot_with_mismatched_metadata_is_rejected() {
     let workload = Workload::new(51, 50);
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let mut source = open_state(from.path()).unwrap();
     apply(&mut source, &workload.entries).await.unwrap();
     let snapshot = source.get_snapshot_builder().await.build_snapshot().await.unwrap();

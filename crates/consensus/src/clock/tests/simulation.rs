@@ -77,7 +77,8 @@ pub struct Cluster {
 
 fn clock_of(node_id: NodeId, source: &ManualClock) -> ClusterClock {
     let metrics = ClockMetrics::register(&prometheus::Registry::new()).unwrap();
-    let (saved, disk) = (source.0.lock().checkpoint.clone(), source.clone());
+    let saved = source.0.lock().checkpoint.clone();
+    let disk = source.clone();
     ClusterClock::new(node_id, Arc::new(source.clone()), metrics).with_checkpoint(saved.as_deref(), move |checkpoint| {
         disk.0.lock().checkpoint = Some(checkpoint.to_vec());
         Ok(())
@@ -150,12 +151,14 @@ impl Cluster {
     /// maximum error.
     pub fn errors_during(&mut self, duration: i64) -> (i64, i64) {
         let until = self.elapsed + duration;
-        let (mut least, mut greatest) = (i64::MAX, i64::MIN);
+        let mut least = i64::MAX;
+        let mut greatest = i64::MIN;
         while self.elapsed < until {
             self.round();
             for _ in 0..ROUND / (50 * MS) {
                 let error = self.error();
-                (least, greatest) = (least.min(error), greatest.max(error));
+                least = least.min(error);
+                greatest = greatest.max(error);
                 self.pass(50 * MS);
             }
         }

@@ -98,7 +98,8 @@ fn requests<S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let (leader_last_index, follower) = (client.progress.last_index(), client.route.to_node_id);
+    let leader_last_index = client.progress.last_index();
+    let follower = client.route.to_node_id;
     // Once per stream is enough, because a follower can lose entries only by restarting.
     let mut progress = Some(client.progress.clone());
     let input = until_purged(input, client.progress.clone());
@@ -106,7 +107,8 @@ where
         let acknowledged = progress.take().and_then(|progress| progress.acknowledged(follower, request.vote));
         let acknowledged = acknowledged.as_ref().map(log_id_to_wire);
         let message = wire::AppendEntries { leader_last_index, acknowledged, ..append_entries_to_wire(&request) };
-        let (window, link) = (window.clone(), link.clone());
+        let window = window.clone();
+        let link = link.clone();
         async move {
             let bytes: usize = message.entries.iter().map(Bytes::len).sum();
             link.append_bytes.inc_by(bytes as u64);

@@ -38,7 +38,8 @@ pub(crate) async fn install_snapshot(
     let Ok(receiving) = group.receiving.clone().try_lock_owned().map(Arc::new) else {
         return Err(Status::aborted("another snapshot transfer is in progress"));
     };
-    let (root, room_bytes) = (group.snapshot_directory.clone(), group.snapshot_room_bytes());
+    let root = group.snapshot_directory.clone();
+    let room_bytes = group.snapshot_room_bytes();
     let reception = async {
         let receiver = run_blocking(&receiving, move || {
             let receiver = SnapshotReceiver::new(&root, begin.manifest)?;

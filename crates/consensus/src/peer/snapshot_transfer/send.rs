@@ -161,7 +161,9 @@ impl Transfer<'_> {
         let mut offset = 0;
         let mut check = ReadCheck::default();
         while offset < file.length {
-            let (snapshot, reading, chunk_bytes) = (self.snapshot.clone(), file.clone(), self.chunk_bytes);
+            let snapshot = self.snapshot.clone();
+            let reading = file.clone();
+            let chunk_bytes = self.chunk_bytes;
             let data = blocking::offload(move || snapshot.read(&reading, offset, chunk_bytes)).await??;
             let length = data.len() as u64;
             check.add(&data);
@@ -179,7 +181,8 @@ impl Transfer<'_> {
     async fn throttle(&mut self, length: u64) {
         self.sent_bytes += length;
         let due = self.client.snapshot_bytes_per_second.map(|rate| self.sent_bytes as f64 / rate.get() as f64);
-        let (due, taken) = (Duration::from_secs_f64(due.unwrap_or(0.0)), self.began.elapsed());
+        let due = Duration::from_secs_f64(due.unwrap_or(0.0));
+        let taken = self.began.elapsed();
         if due.max(taken) >= RETAIN_LOG_AFTER {
             self.retention.get_or_insert_with(|| self.client.retention.retain());
         }

@@ -72,7 +72,8 @@ impl EntryCache {
         if range.start < begin || range.end > self.end()? {
             return None;
         }
-        let (from, to) = ((range.start - begin) as usize, (range.end - begin) as usize);
+        let from = (range.start - begin) as usize;
+        let to = (range.end - begin) as usize;
         let mut bytes = 0;
         let within = self.entries.range(from..to).take_while(|entry| {
             let is_first = bytes == 0;

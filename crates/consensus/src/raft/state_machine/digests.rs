@@ -152,7 +152,8 @@ mod tests {
     #[tokio::test]
     async fn all_waiters_get_the_digest_of_their_index() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut digests, mut store) = (digests(), store(&directory));
+        let mut digests = digests();
+        let mut store = store(&directory);
         let pending = [digests.request(Some(7), 5), digests.request(Some(7), 5), digests.request(None, 5)];
         let [first, second, next] = pending.map(Result::unwrap);
         assert_eq!((next.index, digests.next_index()), (6, Some(6)));
@@ -177,7 +178,8 @@ mod tests {
     #[tokio::test]
     async fn an_index_that_was_passed_or_skipped_by_a_snapshot_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut digests, store) = (digests(), store(&directory));
+        let mut digests = digests();
+        let store = store(&directory);
         assert!(matches!(digests.request(Some(4), 5), Err(DigestError::Passed { index: 4, applied: 5 })));
         let now = digests.request(Some(5), 5).unwrap();
         digests.reached(5, &store).unwrap().await.unwrap();

@@ -62,7 +62,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 }
 
 async fn build_with_retry(builder: StateSnapshotBuilder, retry: &DiskFullRetry) -> io::Result<Snapshot> {
-    let (builder, mut attempts) = (Arc::new(builder), 0);
+    let builder = Arc::new(builder);
+    let mut attempts = 0;
     loop {
         let builder = builder.clone();
         match blocking::offload(move || builder.try_build()).await.map_err(io::Error::other)? {

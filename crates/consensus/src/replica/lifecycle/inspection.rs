@@ -64,7 +64,8 @@ impl Inspector<'_> {
     /// disk I/O.
     pub fn inspect(&self) -> io::Result<Inspection> {
         let Owner { cluster_id, group_id } = self.owner;
-        let (status, vote) = (self.log.status()?, self.log.vote());
+        let status = self.log.status()?;
+        let vote = self.log.vote();
         let has_log = matches!(status, Some(LogStatus::Complete | LogStatus::Recovering));
         let (store, state, snapshot) = if self.path().try_exists()? {
             self.inspect_directory()?

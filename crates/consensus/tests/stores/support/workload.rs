@@ -203,7 +203,8 @@ impl Writer {
         }
         let position = self.random.below(self.leases.len() as u64) as usize;
         let (queue, lease) = self.leases.swap_remove(position);
-        let (queue, leases) = (QUEUES[queue].to_owned(), vec![lease]);
+        let queue = QUEUES[queue].to_owned();
+        let leases = vec![lease];
         match self.random.below(4) {
             0 => Command::Nack(Nack { queue, leases, delay_ms: self.random.below(2) * 100, ..Nack::default() }),
             1 => Command::Extend(Extend { queue, leases, lease_timeout_ms: 400 }),
