@@ -36,8 +36,10 @@ pub async fn require(
 }
 
 async fn run(app: &App, mut client: Remote, is_browser: bool, mut request: Request, next: Next) -> Result<Response> {
-    let (credentials, is_read) = (request.headers().get(AUTHORIZATION).cloned(), request.method().is_safe());
-    let (method, headers) = (request.method(), request.headers());
+    let credentials = request.headers().get(AUTHORIZATION).cloned();
+    let is_read = request.method().is_safe();
+    let method = request.method();
+    let headers = request.headers();
     let session = if credentials.is_none() { sessions::resume(app, method, headers, &client).await? } else { None };
     if let Some(secret) = session {
         client.session_id = Some(secret.id());
@@ -58,7 +60,8 @@ async fn run(app: &App, mut client: Remote, is_browser: bool, mut request: Reque
 async fn meter(account: &dyn Account, response: Response) -> Result<Response> {
     let bytes = response.body().size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
     let Some(bytes) = bytes.filter(|bytes| *bytes > SMALL_BYTES) else { return Ok(response) };
-    let (memory, (mut head, body)) = (account.reserve_response(bytes)?, response.into_parts());
+    let memory = account.reserve_response(bytes)?;
+    let (mut head, body) = response.into_parts();
     let data =
         axum::body::to_bytes(body, bytes).await.map_err(|it| Problem::new(ErrorCode::Internal, it.to_string()))?;
     let data = dwell_pools::guarded(data, memory);

@@ -89,7 +89,8 @@ impl Caller {
 
     /// Returns the last result, and whether there was more than one attempt.
     async fn retry<O: Operation + Clone>(&self, request: O) -> (Result<O::Response, Status>, bool) {
-        let (deadline, mut was_retried) = (Instant::now() + RETRY_PERIOD, false);
+        let deadline = Instant::now() + RETRY_PERIOD;
+        let mut was_retried = false;
         loop {
             match self.call(request.clone()).await {
                 Err(status) if status.code() == Code::Unavailable && Instant::now() < deadline => was_retried = true,

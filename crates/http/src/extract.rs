@@ -100,9 +100,11 @@ impl JsonBody {
     async fn read(request: Request, bytes_max: usize) -> Result<JsonBody> {
         let (head, body) = request.into_parts();
         let mut needed = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-        let (mut chunks, mut reserved) = (body.into_data_stream(), SMALL_BYTES);
+        let mut chunks = body.into_data_stream();
+        let mut reserved = SMALL_BYTES;
         let mut body = JsonBody { text: Vec::new(), memory: Vec::new() };
-        let (mut deadline, mut progress_at) = (Instant::now() + BODY_TIMEOUT, PROGRESS_BYTES);
+        let mut deadline = Instant::now() + BODY_TIMEOUT;
+        let mut progress_at = PROGRESS_BYTES;
         loop {
             if needed > bytes_max {
                 let detail = format!("the request body has at least {needed} bytes, but the limit is {bytes_max}");
@@ -122,7 +124,8 @@ impl JsonBody {
                 .extend(chunk.map_err(|error| Problem::invalid(format!("cannot read the body: {error}")))?.as_ref());
             needed = body.text.len();
             if needed >= progress_at {
-                (deadline, progress_at) = (Instant::now() + BODY_TIMEOUT, needed + PROGRESS_BYTES);
+                deadline = Instant::now() + BODY_TIMEOUT;
+                progress_at = needed + PROGRESS_BYTES;
             }
         }
     }

@@ -127,12 +127,15 @@ fn reason_name<S: Serializer>(reason: &Option<ErrorReason>, serializer: S) -> Re
 
 impl Problem {
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Problem {
-        let (status, mut detail) = (code.status(), detail.into());
+        let status = code.status();
+        let mut detail = detail.into();
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let title = status.canonical_reason().unwrap_or_default();
         let is_transient = code == ErrorCode::Unavailable;
-        let (status, reason, metadata, field_violations) =
-            (status.as_u16(), code.reason(), BTreeMap::new(), Vec::new());
+        let status = status.as_u16();
+        let reason = code.reason();
+        let metadata = BTreeMap::new();
+        let field_violations = Vec::new();
         Problem { r#type: "about:blank", title, status, code, detail, reason, metadata, field_violations, is_transient }
     }
 
@@ -142,8 +145,8 @@ impl Problem {
 
     /// Returns an `INVALID_FIELD` error. `description` is worded to follow the name of the field.
     pub fn invalid_field(field: &str, description: impl Into<String>) -> Problem {
-        let (field, mut description) =
-            (field[..field.floor_char_boundary(FIELD_BYTES_MAX)].to_owned(), description.into());
+        let field = field[..field.floor_char_boundary(FIELD_BYTES_MAX)].to_owned();
+        let mut description = description.into();
         description.truncate(description.floor_char_boundary(DETAIL_BYTES_MAX));
         let problem = Problem::invalid(format!("`{field}` {description}"));
         let field_violations = vec![FieldViolation { field, description }];

@@ -22,7 +22,8 @@ impl LeasesInTransit {
     /// Returns a body that sends `data`. The leases are extended while the client is reading it, and their messages are
     /// requeued without using an attempt if a slow download fails.
     pub fn body(self, mut data: Bytes) -> Body {
-        let (progress, (connection, open)) = (Arc::new(Progress::default()), oneshot::channel());
+        let progress = Arc::new(Progress::default());
+        let (connection, open) = oneshot::channel();
         let mut transit = Transit::new(progress.clone());
         transit.push(());
         progress.queue(data.len());

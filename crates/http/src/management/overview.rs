@@ -77,7 +77,9 @@ async fn describe_vhost(caller: Caller) -> Result<Vhost> {
 }
 
 async fn totals(scope: Scope) -> Result<(Counts, ObjectTotals)> {
-    let (mut counts, mut objects, mut entries) = (Counts::default(), ObjectTotals::default(), scope.queues());
+    let mut counts = Counts::default();
+    let mut objects = ObjectTotals::default();
+    let mut entries = scope.queues();
     while let Some(entry) = entries.try_next().await? {
         counts = counts.including(&entry.queue);
         objects.queues += 1;

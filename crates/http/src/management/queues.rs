@@ -66,7 +66,8 @@ async fn list(caller: &Caller, scope: Scope, query: ListQuery) -> Result<Respons
 }
 
 async fn list_unpaged(caller: &Caller, scope: &Scope) -> Result<Response> {
-    let (mut head, mut tail) = (Vec::new(), scope.queues());
+    let mut head = Vec::new();
+    let mut tail = scope.queues();
     while head.len() < PAGE_SIZE_MAX
         && let Some(entry) = tail.try_next().await?
     {

@@ -17,7 +17,8 @@ pub fn in_vhost(caller: &Caller, vhost: &str) -> Result<Caller> {
 
 /// Returns a caller for each namespace that the user may access, in name order.
 pub async fn in_each_vhost(caller: &Caller) -> Result<Vec<Caller>> {
-    let (mut callers, mut page_token) = (Vec::new(), String::new());
+    let mut callers = Vec::new();
+    let mut page_token = String::new();
     loop {
         let page = caller.read(v1::ListNamespacesRequest { page_token, ..Default::default() }).await?;
         for namespace in page.namespaces.iter().filter(|namespace| !namespace.deleting) {

@@ -49,7 +49,8 @@ mod tests {
 
     #[tokio::test]
     async fn users_take_turns() {
-        let (worker, (sender, order)) = (Worker::default(), std::sync::mpsc::channel());
+        let worker = Worker::default();
+        let (sender, order) = std::sync::mpsc::channel();
         let busy = worker.core.lock().await;
         let mut tasks = join_all(["eve", "eve", "eve", "ada"].map(|user| {
             let sender = sender.clone();

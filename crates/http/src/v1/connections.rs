@@ -109,7 +109,9 @@ async fn list_connections(
         )
     }))
     .await;
-    let (mut found, mut unreachable_node_ids, mut has_more) = (Vec::<v1::ClientConnection>::new(), Vec::new(), false);
+    let mut found = Vec::<v1::ClientConnection>::new();
+    let mut unreachable_node_ids = Vec::new();
+    let mut has_more = false;
     for (member, page) in members.iter().zip(pages) {
         match page? {
             Some(page) => {

@@ -51,7 +51,8 @@ struct DeadLetterQueue {
 #[utoipa::path(get, path = "/dead-letters", tag = "Dead letters", responses((status = 200, body = DeadLetterQueues)))]
 async fn list_dead_letter_queues(caller: Caller) -> Result<Json<DeadLetterQueues>> {
     let destinations = Destinations::find(&caller).await?;
-    let (mut all, mut queues) = (caller.queues(), Vec::new());
+    let mut all = caller.queues();
+    let mut queues = Vec::new();
     while queues.len() < QUEUES_MAX
         && let Some(queue) = all.try_next().await?
     {
@@ -76,7 +77,8 @@ struct Destinations {
 
 impl Destinations {
     async fn find(caller: &Caller) -> Result<Destinations> {
-        let (mut found, mut sources) = (Destinations::default(), caller.queues());
+        let mut found = Destinations::default();
+        let mut sources = caller.queues();
         while let Some(source) = sources.try_next().await? {
             let has_dead_lettered = source.totals.is_some_and(|totals| totals.dead_lettered > 0);
             match source.settings.and_then(|settings| settings.dead_letter).filter(|_| has_dead_lettered) {

@@ -73,7 +73,8 @@ impl From<v1::Exchange> for Exchange {
             routes_when_due: exchange.routes_when_due,
             hash_header: present(exchange.hash_header),
         };
-        let (owner, created_at) = (present(exchange.owner), Timestamp(exchange.created_at_ms));
+        let owner = present(exchange.owner);
+        let created_at = Timestamp(exchange.created_at_ms);
         Exchange {
             name: exchange.name,
             settings,

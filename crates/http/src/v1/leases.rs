@@ -203,7 +203,8 @@ struct Extend {
     responses((status = 200, body = Settled))
 )]
 async fn extend(caller: Caller, Path(queue): Path<String>, Json(body): Json<Extend>) -> Result<Json<Settled>> {
-    let (leases, lease_timeout_ms) = (convert_all(body.leases), body.lease_timeout.map_or(0, Duration::ms));
+    let leases = convert_all(body.leases);
+    let lease_timeout_ms = body.lease_timeout.map_or(0, Duration::ms);
     let request = v1::ExtendRequest { queue, leases, lease_timeout_ms };
     Ok(settled(caller.write_idempotent(request).await?.lost))
 }

@@ -93,7 +93,8 @@ pub struct Message {
 
 impl From<v1::StoredMessage> for Message {
     fn from(stored: v1::StoredMessage) -> Message {
-        let (handle, content) = (stored.handle.unwrap_or_default(), stored.message.unwrap_or_default());
+        let handle = stored.handle.unwrap_or_default();
+        let content = stored.message.unwrap_or_default();
         let has_body = content.body.len() as u64 == stored.body_bytes;
         let (body, encoding) = has_body.then(|| Encoding::encode(&content.body)).unzip();
         Message {

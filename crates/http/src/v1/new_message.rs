@@ -107,7 +107,8 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
             return Err(Problem::invalid_field("max_wait", "requires `on_conflict`"));
         }
         let max_wait_ms = new.max_wait.map_or(0, Duration::ms);
-        let (ttl_ms, expires_at_ms) = (new.ttl.map(Duration::ms), new.expires_at.map(Timestamp::ms));
+        let ttl_ms = new.ttl.map(Duration::ms);
+        let expires_at_ms = new.expires_at.map(Timestamp::ms);
         Ok(v1::PublishMessage {
             exchange,
             routing_key,
@@ -133,7 +134,8 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
 
 impl From<v1::PublishMessage> for NewMessage {
     fn from(publish: v1::PublishMessage) -> NewMessage {
-        let (content, timing) = (publish.message.unwrap_or_default(), publish.timing.unwrap_or_default());
+        let content = publish.message.unwrap_or_default();
+        let timing = publish.timing.unwrap_or_default();
         let (body, encoding) = Encoding::encode(&content.body);
         let key = Some(publish.routing_key);
         let (queue, routing_key) = if publish.exchange.is_empty() { (key, None) } else { (None, key) };

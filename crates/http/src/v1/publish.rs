@@ -179,7 +179,8 @@ fn addressed(
     if message.queue.is_some() || message.exchange.is_some() {
         return Err(Problem::invalid("the path names the destination, so `queue` and `exchange` must be omitted"));
     }
-    (message.queue, message.exchange) = (queue, exchange);
+    message.queue = queue;
+    message.exchange = exchange;
     Ok(vec![message.try_into()?])
 }
 

@@ -83,7 +83,8 @@ impl ScheduleDefinition {
                 return Err(Problem::invalid("`every_days` or `every_months` must be at least 1"));
             }
             (None, None, (days, months), None) if days.xor(months).is_some() => {
-                let (days, months) = (days.unwrap_or_default(), months.unwrap_or_default());
+                let days = days.unwrap_or_default();
+                let months = months.unwrap_or_default();
                 Recurrence::CalendarInterval(v1::CalendarInterval {
                     days,
                     months,
@@ -185,7 +186,8 @@ mod tests {
             properties: vec![16, 0, 2].into(),
             ..Default::default()
         };
-        let (message, timing) = (Some(content), Some(v1::Timing::default()));
+        let message = Some(content);
+        let timing = Some(v1::Timing::default());
         let original = v1::ScheduleDefinition {
             recurrence: Some(Recurrence::Interval(v1::Interval { every_ms: 1000, anchor_ms: None })),
             message: Some(v1::PublishMessage {

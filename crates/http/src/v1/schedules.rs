@@ -246,7 +246,8 @@ async fn declare_schedule(
     Query(DeclareOptions { replace, if_revision, paused }): Query<DeclareOptions>,
     Json(body): Json<ScheduleDefinition>,
 ) -> Result<Declared> {
-    let (definition, if_revision) = (Some(body.try_into()?), if_revision.map(|revision| revision.0));
+    let definition = Some(body.try_into()?);
+    let if_revision = if_revision.map(|revision| revision.0);
     let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision, paused };
     let v1::DeclareScheduleResponse { created, warnings, .. } = caller.write_idempotent(request).await?;
     Ok(Declared { created, warnings })
@@ -316,6 +317,7 @@ async fn preview_schedule(
     Query(query): Query<Upcoming>,
     Json(body): Json<ScheduleDefinition>,
 ) -> Result<Json<SchedulePreview>> {
-    let (definition, next_max) = (Some(body.try_into()?), query.next_max.unwrap_or(UPCOMING_DEFAULT));
+    let definition = Some(body.try_into()?);
+    let next_max = query.next_max.unwrap_or(UPCOMING_DEFAULT);
     Ok(Json(caller.read(v1::PreviewScheduleRequest { definition, next_max }).await?.into()))
 }

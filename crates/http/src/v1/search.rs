@@ -101,7 +101,8 @@ impl Line<v1::SearchProgress> for SearchResult {
     responses((status = 200, content((SearchResult = "application/json"), (SearchResult = "application/x-ndjson"))))
 )]
 async fn search_messages(caller: Caller, headers: HeaderMap, Json(body): Json<SearchRequest>) -> Result<Response> {
-    let (queue, limit) = (body.queue.unwrap_or_default(), body.limit.unwrap_or_default());
+    let queue = body.queue.unwrap_or_default();
+    let limit = body.limit.unwrap_or_default();
     let mut updates =
         caller.read(v1::SearchMessagesRequest { queue, filter: body.filter.map(Into::into), limit }).await?;
     let mut result = SearchResult::from(v1::SearchProgress::default()).advance(updates.message().await);

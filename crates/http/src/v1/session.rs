@@ -41,7 +41,8 @@ struct Identity {
 }
 
 fn identity(account: &dyn Account, session: Option<SessionSecret>) -> Json<Identity> {
-    let (user, csrf_token) = (account.user().map(str::to_owned), session.map(|session| session.csrf_token()));
+    let user = account.user().map(str::to_owned);
+    let csrf_token = session.map(|session| session.csrf_token());
     Json(Identity { user, administrator: account.is_administrator(), csrf_token })
 }
 

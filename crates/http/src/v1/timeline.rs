@@ -122,7 +122,8 @@ struct TimelineQueue {
 async fn get_timeline(caller: Caller, Query(query): Query<TimelineQuery>) -> Result<Json<Timeline>> {
     let TimelineQuery { queue, from, span, unit, time_zone } = query;
     let unit = unit.map_or(0, CalendarUnit::to_proto);
-    let (from_ms, span_ms) = (from.map(Timestamp::ms), span.map_or(DAY_MS, Duration::ms));
+    let from_ms = from.map(Timestamp::ms);
+    let span_ms = span.map_or(DAY_MS, Duration::ms);
     let timeline = caller.read(v1::GetTimelineRequest { queue, from_ms, span_ms, unit, time_zone }).await?;
     Ok(Json(timeline.into()))
 }
