@@ -82,7 +82,8 @@ impl Definitions {
     /// Fails if `text` is not a valid definitions file.
     pub fn read(text: &str, vhost: &str) -> Result<Definitions, serde_json::Error> {
         let file: File = serde_json::from_str(text)?;
-        let (mut definitions, mut skipped) = (Definitions::default(), Skipped::new());
+        let mut definitions = Definitions::default();
+        let mut skipped = Skipped::new();
         match file.default_queue_type(vhost) {
             "classic" => {}
             "quorum" => definitions.default_queue_type = QueueType::Quorum,

@@ -146,7 +146,8 @@ impl<'a> QueueDrain<'a> {
     /// The `there` argument is the number of messages in the RabbitMQ queue.
     async fn check_capacity(&self, client: &Client, there: u64) -> anyhow::Result<()> {
         let queue = client.describe_queue(self.queue).await.context("import the definitions first")?;
-        let (settings, counts) = (queue.settings.unwrap_or_default(), queue.counts.unwrap_or_default());
+        let settings = queue.settings.unwrap_or_default();
+        let counts = queue.counts.unwrap_or_default();
         let drops = matches!(settings.overflow(), Overflow::DropHead | Overflow::DeadLetterHead);
         if drops && settings.messages_max > 0 && counts.ready + there > settings.messages_max {
             bail!(

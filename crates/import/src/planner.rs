@@ -53,7 +53,9 @@ impl Planner {
         } = definitions;
         warnings.extend(drain_warnings);
         warnings.extend(user_warnings.into_iter().filter(|warning| self.user_warnings.insert(warning.clone())));
-        (self.namespace, self.state, self.plan.warnings) = (namespace.to_owned(), state, warnings);
+        self.namespace = namespace.to_owned();
+        self.state = state;
+        self.plan.warnings = warnings;
         self.add_namespace()?;
         self.add_importer_permission();
         if default_queue_type == QueueType::Quorum {
@@ -69,7 +71,8 @@ impl Planner {
             }
         }
         for user in users {
-            let (name, permission) = (user.name.clone(), user.permission.clone());
+            let name = user.name.clone();
+            let permission = user.permission.clone();
             if self.planned_users.insert(name.clone()) {
                 self.add(Object::User(user));
             }
@@ -189,7 +192,8 @@ impl Planner {
     }
 
     fn queue(&mut self, queue: &ImportedQueue) -> Result<Action> {
-        let (name, settings) = (queue.name.as_str(), queue.settings.values());
+        let name = queue.name.as_str();
+        let settings = queue.settings.values();
         precheck::queue(name, settings)?;
         if let Some(existing) = self.state.queues.get(name) {
             let Some(field) = precheck::queue_conflict(existing, settings) else { return Ok(Action::Keep) };
@@ -288,7 +292,8 @@ impl Planner {
             Object::Exchange(name, _) => (None, None, self.state.exchanges.get(name).map(|it| it.alternate.clone())),
             _ => return Vec::new(),
         };
-        let (importer, mut warnings) = (&self.cluster.importer, Vec::new());
+        let importer = &self.cluster.importer;
+        let mut warnings = Vec::new();
         match (dead_letter.as_deref(), key) {
             (Some(""), None) if !importer.is_empty() => warnings.push(format!(
                 "{object}: a message's routing key can send its dead letter to any queue that the queue's declarer may \

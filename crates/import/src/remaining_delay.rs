@@ -56,7 +56,8 @@ mod tests {
         let wait = QueueSettings::default().dead_letter_queue("work").message_ttl(Duration::from_secs(60));
         let queues = Queues::from([("work".into(), work.values().clone()), ("wait".into(), wait.values().clone())]);
         let remaining = |count: i64, exchange: &str, now: u64| {
-            let (mut death, mut headers) = (FieldTable::default(), FieldTable::default());
+            let mut death = FieldTable::default();
+            let mut headers = FieldTable::default();
             death.insert("count".into(), AMQPValue::LongLongInt(count));
             death.insert("time".into(), AMQPValue::Timestamp(99));
             death.insert("queue".into(), AMQPValue::LongString("work".into()));

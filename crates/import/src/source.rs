@@ -27,14 +27,16 @@ pub async fn connect(uri: &str, authority: Option<PathBuf>) -> anyhow::Result<Co
         ensure!(authority.is_none(), "--drain-ca requires an amqps:// URI; amqp:// does not use TLS");
         return Ok(Connection::connect_uri(uri, ConnectionProperties::default()).await?);
     }
-    let (host, port) = (uri.authority.host.trim_matches(['[', ']']), uri.authority.port);
+    let host = uri.authority.host.trim_matches(['[', ']']);
+    let port = uri.authority.port;
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     let mut broker = Tls::open(TlsFiles { identity: None, authority })?.connect(address).await?;
     // Connect through a local TLS proxy, because enabling TLS in lapin would add many dependencies. Passing lapin an
     // existing TLS stream is not an option, because it accepts only sockets.
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     uri.scheme = AMQPScheme::AMQP;
-    (uri.authority.host, uri.authority.port) = (Ipv4Addr::LOCALHOST.to_string(), listener.local_addr()?.port());
+    uri.authority.host = Ipv4Addr::LOCALHOST.to_string();
+    uri.authority.port = listener.local_addr()?.port();
     // This task keeps the proxy's port bound, so that no other process can take over the port and receive the password.
     // If the proxy fails, the AMQP client (lapin) sees a lost connection.
     tokio::spawn(async move {

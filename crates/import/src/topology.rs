@@ -36,7 +36,8 @@ pub async fn import_definitions(
     }
 
     let has_headings = vhosts.iter().any(|vhost| vhost.namespace != DEFAULT_NAMESPACE);
-    let (mut planner, mut rejected) = (Planner::new(state, replicas), 0_usize);
+    let mut planner = Planner::new(state, replicas);
+    let mut rejected = 0_usize;
     for VirtualHost { name, namespace, definitions } in vhosts {
         if has_headings {
             let value = json!({ "vhost": name, "namespace": namespace });

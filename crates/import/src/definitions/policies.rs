@@ -42,7 +42,8 @@ pub fn convert(file: &File, vhost: &str, warnings: &mut Vec<String>) -> Result<V
     let has_alternates = entries.iter().any(|(entry, _)| entry.definition.contains_key("alternate-exchange"));
     let mut policies = Vec::new();
     for (entry, operator) in entries {
-        let (name, settings) = (&entry.name, Some(settings(&entry, warnings)));
+        let name = &entry.name;
+        let settings = Some(settings(&entry, warnings));
         let targets = targets(&entry, file.is_version_4_or_later(), has_alternates && !operator);
         if targets.is_empty() {
             warnings.push(format!("policy {name} skipped: it applies to neither classic nor quorum queues"));

@@ -115,7 +115,9 @@ fn full_match_pattern(pattern: &str) -> String {
 
 /// Rewrites `app-*` as `app-{0,}`. The server rejects the former as a likely shell glob, but it works in RabbitMQ.
 fn explicit_repetitions(pattern: &str) -> String {
-    let (mut rewritten, mut in_class, mut characters) = (String::new(), false, pattern.chars());
+    let mut rewritten = String::new();
+    let mut in_class = false;
+    let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         match character {
             '\\' => rewritten.extend(std::iter::once(character).chain(characters.next())),
