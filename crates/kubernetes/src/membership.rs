@@ -34,7 +34,8 @@ pub async fn ensure_member(client: &Client, topology: &Topology, node_id: u64) {
 }
 
 async fn try_ensure_member(client: &Client, topology: &Topology, node_id: u64) -> Result<(), Error> {
-    let (peer, address) = (topology.peer_address(topology.ordinal), topology.client_address(topology.ordinal));
+    let peer = topology.peer_address(topology.ordinal);
+    let address = topology.client_address(topology.ordinal);
     let status = client.leader_status().await?;
     let own = status.members.iter().find(|member| member.node_id == node_id);
     if own.is_some_and(|own| own.voter && own.peer_address == peer && own.client_address == address) {

@@ -61,7 +61,8 @@ pub async fn enrol(
         .await
         .map_err(|source| EnrolError::Listen { address: http_address, source })?;
     loop {
-        let (phase, restored_id) = (own.map(|own| own.phase), restored_cluster_id(data_directory)?);
+        let phase = own.map(|own| own.phase);
+        let restored_id = restored_cluster_id(data_directory)?;
         let answers = probe_peers(topology).await;
         let decision = decide(phase, topology.ordinal, topology.bootstrap_nodes, &answers);
         match consult_record(require_same_restore(decision, restored_id, &answers), record, restore.is_some()).await {

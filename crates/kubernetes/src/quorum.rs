@@ -119,7 +119,8 @@ mod tests {
     use super::*;
 
     fn layout(voters: u64, shop: &[u64]) -> Layout {
-        let (node_ids, replicas) = (shop.to_vec(), shop.len() as u32);
+        let node_ids = shop.to_vec();
+        let replicas = shop.len() as u32;
         Layout {
             members: (1..=voters).map(|node_id| Member { node_id, voter: true, ..Member::default() }).collect(),
             namespaces: vec![Namespace { name: "shop".into(), node_ids, replicas, ..Namespace::default() }],
@@ -160,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_removal_needs_a_majority_before_and_after_and_room_for_every_replica() {
-        let (layout, all) = (layout(5, &[3, 4, 5]), (1..=5).collect());
+        let layout = layout(5, &[3, 4, 5]);
+        let all = (1..=5).collect();
         assert_eq!(layout.check_removal(&[4, 5].into(), &all), Ok(()));
         assert_eq!(layout.check_removal(&[4, 5].into(), &[1, 2, 3].into()), Err(QuorumError::Lost("shop".into())));
         assert_eq!(layout.check_removal(&[4, 5].into(), &[3, 4, 5].into()), critical("default"));

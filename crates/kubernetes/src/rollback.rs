@@ -246,7 +246,8 @@ mod tests {
         guard.run(node(2)).await.unwrap();
         start(&data, &old).await.unwrap().run(node(9)).await.unwrap();
 
-        let (rolled_back, healthy) = (start(&data, &old).await.unwrap(), start(&data, &volume).await.unwrap());
+        let rolled_back = start(&data, &old).await.unwrap();
+        let healthy = start(&data, &volume).await.unwrap();
         *data.lock().unwrap() = stored;
         assert!(rolled_back.run(node(1)).await.unwrap_err().is::<RolledBack>());
         healthy.run(node(1)).await.unwrap();

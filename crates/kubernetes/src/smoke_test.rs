@@ -19,7 +19,8 @@ pub async fn smoke_test(client: &Client, report: &dyn Report) -> anyhow::Result<
     client.declare_queue(&queue, QueueSettings::default()).await.context("cannot declare the test queue")?;
     let outcome = round_trip(client, &queue).await;
     let deleted = client.delete_queue(&queue, false, false).await;
-    let (delay_ms, elapsed_ms) = (DELAY.as_millis(), outcome?.as_millis());
+    let delay_ms = DELAY.as_millis();
+    let elapsed_ms = outcome?.as_millis();
     deleted.with_context(|| format!("cannot delete the test queue `{queue}`"))?;
     let text = format!("a message with a delay of {delay_ms} ms was delivered after {elapsed_ms} ms");
     report.result(&text, json!({ "delay_ms": delay_ms, "elapsed_ms": elapsed_ms }))

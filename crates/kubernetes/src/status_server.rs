@@ -41,7 +41,8 @@ impl StatusServer {
     pub async fn listen(address: SocketAddr) -> std::io::Result<StatusServer> {
         let listener = TcpListener::bind(address).await?;
         let status = Arc::new(watch::Sender::new(Status::default()));
-        let (ready, enrolment) = (status.clone(), status.clone());
+        let ready = status.clone();
+        let enrolment = status.clone();
         let routes = Router::new()
             // Always pass the liveness probe. Restarting a pod that is waiting for other pods would not help.
             .route("/healthz", get(async || "ok\n"))

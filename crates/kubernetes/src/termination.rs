@@ -132,7 +132,8 @@ impl Hook<'_> {
 
     async fn wait_with_api(&self, first: Result<StatefulSetState, NoState>) -> Result<(), NoState> {
         let mut history = History { ready_at: Instant::now(), leader_at: Instant::now(), drained_from: None };
-        let (mut state, mut last_event) = (first?, None);
+        let mut state = first?;
+        let mut last_event = None;
         loop {
             let outcome = match cause(&state, self.ordinal, Timestamp::now()) {
                 Cause::Unconditional => Ok(()),
@@ -333,7 +334,8 @@ mod tests {
     /// Builds a state with one pod per deletion time. The pods have different grace periods.
     fn state(replicas: u32, deleted_at: &[Option<i64>]) -> StatefulSetState {
         let pods = (0..).zip(deleted_at).map(|(ordinal, deleted_at): (i64, _)| {
-            let (mut pod, grace) = (Pod::default(), 60 * ordinal);
+            let mut pod = Pod::default();
+            let grace = 60 * ordinal;
             pod.metadata.name = Some(format!("dwell-{ordinal}"));
             pod.metadata.deletion_grace_period_seconds = Some(grace);
             pod.metadata.deletion_timestamp = deleted_at.map(|at| Time(Timestamp::from_second(at + grace).unwrap()));
@@ -355,7 +357,8 @@ mod tests {
     /// Runs the hook of pod 4, which was deleted by scaling to `replicas`. The count becomes 3 during the withdrawal.
     /// Returns whether the hook tries to reach the cluster in order to leave it.
     async fn tries_to_leave(replicas: u32) -> bool {
-        let (deleted_at, withdrawal) = (Instant::now(), Duration::from_secs(4));
+        let deleted_at = Instant::now();
+        let withdrawal = Duration::from_secs(4);
         let stateful_set = async move || {
             let replicas = if deleted_at.elapsed() < withdrawal / 2 { replicas } else { 3 };
             json!({ "metadata": {}, "spec": { "replicas": replicas, "selector": {}, "template": {} } }).to_string()

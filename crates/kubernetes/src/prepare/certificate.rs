@@ -21,7 +21,8 @@ pub struct Summary {
 pub fn inspect(certificate: &str, authority: &str) -> Option<Summary> {
     let (_, certificate) = parse_x509_pem(certificate.as_bytes()).ok()?;
     let (_, authority) = parse_x509_pem(authority.as_bytes()).ok()?;
-    let (certificate, authority) = (certificate.parse_x509().ok()?, authority.parse_x509().ok()?);
+    let certificate = certificate.parse_x509().ok()?;
+    let authority = authority.parse_x509().ok()?;
     let names = certificate.subject_alternative_name().ok()?;
     let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();
     let common_name = certificate.subject().iter_common_name().find_map(|name| name.as_str().ok()).map(str::to_owned);

@@ -57,7 +57,8 @@ pub struct Reconciled {
 /// Creates or updates the Secrets.
 pub async fn reconcile(client: &kube::Client, wanted: &ReleaseSecrets) -> anyhow::Result<Reconciled> {
     let api: Api<Secret> = Api::default_namespaced(client.clone());
-    let (parameters, mut written) = (PostParams::default(), Vec::new());
+    let parameters = PostParams::default();
+    let mut written = Vec::new();
     'attempt: for _ in 0..ATTEMPTS {
         let existing = read(&api, wanted).await?;
         let Plan { writes, warning, .. } = plan(wanted, &existing, SystemTime::now())?;

@@ -55,7 +55,9 @@ impl TemplateChange {
 
     /// Checks that the API server would accept the change.
     pub async fn dry_run(&self, client: &kube::Client) -> anyhow::Result<()> {
-        let (api, name, dry_run) = (stateful_sets(client), &self.stateful_set, PatchParams::default().dry_run());
+        let api = stateful_sets(client);
+        let name = &self.stateful_set;
+        let dry_run = PatchParams::default().dry_run();
         self.expand_claims(client, true).await?;
         let context = || format!("cannot replace StatefulSet {name} to change its claim template");
         let current = api.patch(name, &dry_run, &Patch::Merge(json!({}))).await.with_context(context)?;
@@ -70,7 +72,8 @@ impl TemplateChange {
     /// Expands the claims and replaces the StatefulSet. No pod restarts.
     pub async fn apply(&self, client: &kube::Client) -> anyhow::Result<()> {
         self.expand_claims(client, false).await?;
-        let (api, name) = (stateful_sets(client), &self.stateful_set);
+        let api = stateful_sets(client);
+        let name = &self.stateful_set;
         let context = || format!("cannot replace StatefulSet {name}; its pods keep running, so upgrade again");
         let old = api.get(name).await.with_context(context)?;
         let copy = copy_with(&old, &self.template);
