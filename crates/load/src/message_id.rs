@@ -44,7 +44,8 @@ impl MessageId {
         if body.len() < MESSAGE_ID_BYTES {
             return None;
         }
-        let (run, producer) = (body.get_u64(), body.get_u32());
+        let run = body.get_u64();
+        let producer = body.get_u32();
         Some(MessageId { run, producer, number: body.get_u64(), at_us: body.get_u64() })
     }
 }

@@ -40,7 +40,9 @@ pub async fn run<P: Producer>(
     let mut latencies = Latencies::new()?;
     let mut confirming = FuturesUnordered::new();
     let mut pace = Pace::new(produce);
-    let (mut number, share, mut failures) = (0, produce.share(producer), 0);
+    let mut number = 0;
+    let share = produce.share(producer);
+    let mut failures = 0;
     loop {
         let more = number < share && !run.stopping.is_cancelled();
         if !more && confirming.is_empty() {

@@ -57,8 +57,10 @@ impl LoadReport {
         confirms: &Latencies,
         receipts: &Latencies,
     ) -> LoadReport {
-        let (ledger, count) = (&run.ledger, |counter: &AtomicU64| counter.load(Ordering::Relaxed));
-        let (publish_seconds, total_seconds) = (publishing.as_secs_f64(), total.as_secs_f64());
+        let ledger = &run.ledger;
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let publish_seconds = publishing.as_secs_f64();
+        let total_seconds = total.as_secs_f64();
         let delayed = run.spec.produce.as_ref().is_some_and(|produce| produce.due.is_some());
         LoadReport {
             confirmed: ledger.confirmed(),

@@ -38,7 +38,8 @@ pub struct Finished {
 /// Opens the producers and consumers for a run. The queues must already exist.
 pub async fn prepare<D: Driver>(driver: D, spec: LoadSpec) -> anyhow::Result<Prepared> {
     let run = Arc::new(Run::new(spec));
-    let (mut producers, mut consumers) = (Vec::new(), JoinSet::new());
+    let mut producers = Vec::new();
+    let mut consumers = JoinSet::new();
     // A consume-only run opens its consumers later, so that no messages are delivered before the measurement starts.
     if let Some(produce) = &run.spec.produce {
         for _ in 0..produce.producers {
@@ -149,7 +150,8 @@ async fn drain(run: &Run, consume: &Consume, consumers: &mut JoinSet<anyhow::Res
     let max_wait = Duration::from_secs_f64(consume.drain_timeout_seconds);
     // Measure idle time by counting polls instead of reading the clock. If the load generator stalls, its consumers
     // stall too, and that time must not count toward the timeout.
-    let (mut received, mut idle) = (run.ledger.received(), Duration::ZERO);
+    let mut received = run.ledger.received();
+    let mut idle = Duration::ZERO;
     while run.ledger.outstanding() > 0 {
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -160,7 +162,8 @@ async fn drain(run: &Run, consume: &Consume, consumers: &mut JoinSet<anyhow::Res
         }
         let all_is_due = now_us() >= run.last_due_us.load(Ordering::Relaxed);
         if received != run.ledger.received() || !all_is_due {
-            (received, idle) = (run.ledger.received(), Duration::ZERO);
+            received = run.ledger.received();
+            idle = Duration::ZERO;
         }
         idle += POLL_INTERVAL;
         if idle > max_wait {

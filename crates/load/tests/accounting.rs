@@ -81,7 +81,8 @@ impl Producer for Publishing {
     type Confirm = Ready<anyhow::Result<()>>;
 
     async fn send(&mut self, queue: &str, body: Bytes, due_ms: Option<u64>) -> anyhow::Result<Self::Confirm> {
-        let (first, fault) = (std::mem::take(&mut self.first), self.broker.fault);
+        let first = std::mem::take(&mut self.first);
+        let fault = self.broker.fault;
         let copies = match (fault, first) {
             (Fault::Refuses, _) | (Fault::FailsTheFirst, true) => return Ok(ready(Err(anyhow::anyhow!("{fault:?}")))),
             (Fault::LosesTheFirst, true) => 0,
