@@ -7,8 +7,10 @@ const WILDCARD: char = '*';
 /// Replaces the numbers, IDs and email addresses in `error` with `*`. A run of them, such as a date, an IP address or a
 /// list, becomes a single `*`. An HTTP status is kept.
 pub(crate) fn error_pattern(error: &str) -> String {
-    let (mut pattern, mut rest) = (String::with_capacity(error.len()), error.trim());
-    let (mut previous, mut follows_wildcard) = ("", false);
+    let mut pattern = String::with_capacity(error.len());
+    let mut rest = error.trim();
+    let mut previous = "";
+    let mut follows_wildcard = false;
     while let Some(start) = rest.find(is_word_character) {
         let (gap, tail) = rest.split_at(start);
         let word = first_word(tail);
@@ -17,7 +19,9 @@ pub(crate) fn error_pattern(error: &str) -> String {
             pattern.push_str(gap);
             if varies { pattern.push(WILDCARD) } else { pattern.push_str(word) }
         }
-        (rest, previous, follows_wildcard) = (&tail[word.len()..], word, varies);
+        rest = &tail[word.len()..];
+        previous = word;
+        follows_wildcard = varies;
     }
     pattern + rest
 }

@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn only_a_whole_name_pattern_is_anchored() {
-        let (whole, anywhere) = (NamePattern::whole("a|b").unwrap(), NamePattern::anywhere("a|b").unwrap());
+        let whole = NamePattern::whole("a|b").unwrap();
+        let anywhere = NamePattern::anywhere("a|b").unwrap();
         assert!(whole.is_match("b") && !whole.is_match("ab"));
         assert!(anywhere.is_match("cab") && !anywhere.is_match("c"));
         assert!(NamePattern::anywhere("").unwrap().is_match("anything"));

@@ -37,7 +37,8 @@ pub fn rebootstrap(
     let holders = holders.into_iter().take(HOLDERS_MAX).collect();
     let meta = MetaRecord { cluster_id, incarnation: 0, holders, ..read_meta(store, newest_format)? };
     mark_restored(store, meta, complete_until_ms)?;
-    let (mut catalog, mut users) = (read_catalog(store)?, Users::load(store)?);
+    let mut catalog = read_catalog(store)?;
+    let mut users = Users::load(store)?;
     catalog.reset_placement(store, placed);
     users.revoke_permissions(store, |name| catalog.get(name).is_none());
     Ok(())

@@ -189,7 +189,8 @@ mod tests {
             messages in prop::collection::vec(binding(), 1..10),
         ) {
             for kind in [ExchangeKind::Direct, ExchangeKind::Topic, ExchangeKind::Fanout, ExchangeKind::Headers] {
-                let (mut router, mut other) = (router_of(kind), router_of(kind));
+                let mut router = router_of(kind);
+                let mut other = router_of(kind);
                 for (key, headers, match_any, queue) in unbound.iter().chain(&bound) {
                     router.bind(0, Destination::Queue(*queue), &rule(key, headers, *match_any));
                 }
@@ -201,7 +202,8 @@ mod tests {
                 }
                 for (key, headers, ..) in &messages {
                     let route = |router: &Router| {
-                        let (mut found, mut budget) = (BTreeSet::new(), 1_000_000);
+                        let mut found = BTreeSet::new();
+                        let mut budget = 1_000_000;
                         router.route(key, Headers::from_texts(headers), &mut found, &mut budget);
                         (found, budget)
                     };
@@ -223,7 +225,8 @@ mod tests {
     #[test]
     fn unbinding_removes_one_binding_of_any_kind_and_leaves_the_others() {
         let kinds = [ExchangeKind::Direct, ExchangeKind::Topic, ExchangeKind::Fanout, ExchangeKind::Headers];
-        let (first, second) = (headers(&[("a", "1")]), headers(&[("a", "1"), ("b", "2")]));
+        let first = headers(&[("a", "1")]);
+        let second = headers(&[("a", "1"), ("b", "2")]);
         for kind in kinds {
             for match_any in [false, true] {
                 let mut router = router_of(kind);

@@ -104,8 +104,10 @@ pub(crate) struct State {
 impl State {
     /// Loads the namespace's state from the store.
     pub fn load(store: &impl StoreRead, newest_format: u32) -> StoreResult<State> {
-        let (meta, tzdb) = (read_meta(store, newest_format)?, ActiveTzdb::load(store)?);
-        let (mut queues, mut quotas) = (Queues::default(), UserQuotas::default());
+        let meta = read_meta(store, newest_format)?;
+        let tzdb = ActiveTzdb::load(store)?;
+        let mut queues = Queues::default();
+        let mut quotas = UserQuotas::default();
         store.for_each_by_id(Table::Queues, |id, row| {
             queues.insert(&mut quotas, id, row);
             queues.referenced_by(Table::Queues, id)?.garbage.load(store)

@@ -42,8 +42,8 @@ impl Node {
 fn creation(name: &str, replicas: u32, zones: &[&str], nodes: &[u64]) -> CreateNamespace {
     let bootstrap_node =
         |node_id: &u64| BootstrapNode { node_id: *node_id, peer_address: "p".into(), client_address: "c".into() };
-    let (zones, bootstrap_nodes) =
-        (zones.iter().map(|zone| zone.to_string()).collect(), nodes.iter().map(bootstrap_node).collect());
+    let zones = zones.iter().map(|zone| zone.to_string()).collect();
+    let bootstrap_nodes = nodes.iter().map(bootstrap_node).collect();
     CreateNamespace {
         name: name.into(),
         replicas,
@@ -69,7 +69,9 @@ fn delete(name: &str) -> Command {
 
 fn permit(user: &str, namespace: &str, read: &str) -> Command {
     let permission = Some(Permission { read: read.into(), ..Permission::default() });
-    let (user, namespace, when) = (user.into(), namespace.into(), PutUserWhen::Existing.into());
+    let user = user.into();
+    let namespace = namespace.into();
+    let when = PutUserWhen::Existing.into();
     Command::PutUser(PutUser { user, namespace, when, permission, ..PutUser::default() })
 }
 
@@ -97,7 +99,8 @@ fn commands() -> impl Strategy<Value = Command> {
             Command::CreateNamespace(creation(name, replicas, &zones, &nodes))
         }),
         2 => (name(), option::of(replicas()), quotas).prop_map(|(name, replicas, quotas)| {
-            let ([queues_max, messages_max, bytes_max, connections_max], name) = (quotas, name.into());
+            let [queues_max, messages_max, bytes_max, connections_max] = quotas;
+            let name = name.into();
             Command::UpdateNamespace(UpdateNamespace { name, replicas, queues_max, messages_max, bytes_max, connections_max })
         }),
         1 => name().prop_map(delete),
@@ -172,7 +175,8 @@ proptest! {
 
     #[test]
     fn the_catalog_matches_the_model(steps in steps()) {
-        let (mut node, mut reference) = (Node::new(), Reference::default());
+        let mut node = Node::new();
+        let mut reference = Reference::default();
         USERS.into_iter().for_each(|user| node.add_user(user));
         for (now_ms, step) in (1000..).zip(steps) {
             take(step, now_ms, &mut node, &mut reference);
@@ -250,7 +254,8 @@ fn draining_nodes_are_bounded() {
 
 #[test]
 fn an_invalid_namespace_is_refused_with_the_field_name() {
-    let (long, many): (String, Vec<u64>) = ("n".repeat(64), (1..=17).collect());
+    let long: String = "n".repeat(64);
+    let many: Vec<u64> = (1..=17).collect();
     let far = BootstrapNode { peer_address: "a".repeat(1025), ..BootstrapNode::default() };
     let mut node = Node::new();
     for (expected, creation) in [

@@ -42,7 +42,8 @@ fn difference(field: &'static str, current: &str, requested: &str) -> Vec<Settin
 #[test]
 fn the_highest_version_wins_in_any_order() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-        let (mut node, settings) = (Replicas::new(), [attempts(3), forwarding(4), attempts(5)]);
+        let mut node = Replicas::new();
+        let settings = [attempts(3), forwarding(4), attempts(5)];
         for version in order {
             let reply = node.run(declare(version, settings[version as usize].clone()));
             assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
@@ -56,7 +57,8 @@ fn the_highest_version_wins_in_any_order() {
 
 #[test]
 fn an_update_survives_until_a_declaration_changes_the_same_setting() {
-    let (mut node, paused) = (Replicas::new(), |max| QueueSettings { paused: true, ..attempts(max) });
+    let mut node = Replicas::new();
+    let paused = |max| QueueSettings { paused: true, ..attempts(max) };
     node.run_all(vec![declare(0, attempts(3)), update("paused", paused(0)), update("attempts_max", attempts(9))]);
     for (version, max) in [(1, 5), (2, 6)] {
         let kept = difference("paused", "true", "false");
@@ -78,7 +80,9 @@ fn a_conflict_names_what_the_caller_changed_and_both_values() {
         (QueueSettings { overflow: Overflow::DropHead.into(), ..attempts(3) }, "overflow", "reject", "drop_head"),
         (forwarding(3), "dead_letter", "none", r#"queue "dead""#),
     ] {
-        let (queue, current, requested) = ("q".into(), current.into(), requested.into());
+        let queue = "q".into();
+        let current = current.into();
+        let requested = requested.into();
         let refusal = Refusal::QueueDiffers { queue, field, current, requested, version: 4 };
         assert_eq!(node.run(declare(4, settings)), Reply::Refused(refusal));
     }
@@ -136,7 +140,8 @@ fn an_update_cannot_combine_failed_with_a_dead_letter_target() {
 
 #[test]
 fn the_default_of_a_versioned_amqp_queue_applies_once_its_updated_target_is_removed() {
-    let (mut node, amqp) = (Replicas::new(), Some(AmqpSettings::default()));
+    let mut node = Replicas::new();
+    let amqp = Some(AmqpSettings::default());
     node.run_all(vec![declare(0, QueueSettings { amqp, ..attempts(3) }), update("dead_letter", forwarding(0))]);
     node.run(declare(1, attempts(5)));
     assert_eq!(node.queue("q").settings, QueueSettings { amqp, ..forwarding(5) });
@@ -146,7 +151,8 @@ fn the_default_of_a_versioned_amqp_queue_applies_once_its_updated_target_is_remo
 
 #[test]
 fn an_amqp_declaration_is_superseded_only_by_a_version() {
-    let (mut node, amqp) = (Replicas::new(), |max| QueueSettings { amqp: Some(Default::default()), ..attempts(max) });
+    let mut node = Replicas::new();
+    let amqp = |max| QueueSettings { amqp: Some(Default::default()), ..attempts(max) };
     node.run(declare(0, amqp(3)));
     for settings in [amqp(5), QueueSettings { priority_max: Some(9), ..amqp(3) }] {
         assert!(matches!(node.run(declare(0, settings)), Reply::Refused(Refusal::QueueDiffers { .. })));

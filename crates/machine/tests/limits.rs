@@ -27,7 +27,8 @@ fn lowering_credit_does_not_free_the_quota_of_held_leases() {
     let messages = vec![PublishMessage { routing_key: "q".into(), ..PublishMessage::default() }; 100];
     run(Command::Publish(Publish { messages, producer: None }));
     let attach = |consumer_id: &str, credit: u32, attachment: u64| {
-        let (queue, consumer_id) = ("q".to_owned(), consumer_id.to_owned());
+        let queue = "q".to_owned();
+        let consumer_id = consumer_id.to_owned();
         Command::Attach(Attach {
             queue,
             consumer_id,

@@ -38,7 +38,8 @@ fn tampered_row() -> impl Strategy<Value = Row> {
     select(ROWS.as_slice()).prop_flat_map(|rows| {
         let table = rows[0].0;
         let (keys, values): (Vec<Bytes>, Vec<Bytes>) = rows.into_iter().map(|(_, key, value)| (key, value)).unzip();
-        let (key, value) = (select(keys), select(values));
+        let key = select(keys);
+        let value = select(values);
         prop_oneof![
             4 => (Just(table), key.clone(), tampered(value.clone(), VERSION_BYTES)),
             1 => (Just(table), tampered(key, 0), value),
@@ -174,7 +175,9 @@ proptest! {
     ) {
         let mut machine = must(Machine::open(&store))?;
         for queue in machine.queues("", None, 100) {
-            let (queue, cursor, mutation) = (queue.name, cursor.clone(), Some(mutation));
+            let queue = queue.name;
+            let cursor = cursor.clone();
+            let mutation = Some(mutation);
             let command = MutateMatching { queue, cursor, mutation, revoke: true, ..MutateMatching::default() };
             must(catch_panic(|| DryRun::default().count_mutation(&machine, &store, &command, START_MS))?)?;
             must(catch_panic(|| machine.apply(&mut store, START_MS, vec![Command::MutateMatching(command)]))?)?;

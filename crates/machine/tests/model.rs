@@ -200,7 +200,9 @@ fn a_drain_that_starts_and_ends_within_one_log_entry_is_not_compared() -> Result
 /// Publishes replacements in one request, each given as `(exchange, delay, body)`, and lets one tick release them.
 /// Returns the remaining bodies. Every exchange except the default one is delayed.
 fn replace_all(messages: &[(&str, u64, &'static str)]) -> Result<Vec<bytes::Bytes>, TestCaseError> {
-    let (mut pair, exchange, queue) = (Pair::new()?, EXCHANGES[0], QUEUES[0]);
+    let mut pair = Pair::new()?;
+    let exchange = EXCHANGES[0];
+    let queue = QUEUES[0];
     let delayed = DeclareExchange { exchange: exchange.into(), routes_when_due: true, ..DeclareExchange::default() };
     let binding = Binding {
         exchange: exchange.into(),

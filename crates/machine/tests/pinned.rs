@@ -64,8 +64,10 @@ fn commands() -> Vec<Command> {
 #[test]
 fn a_pinned_command_does_not_reach_a_new_queue_with_the_same_name() {
     for command in commands() {
-        let (mut node, mut unpinned) = (Node::new(), Node::new());
-        let (old, new) = (node.replace_queue(), node.replace_queue());
+        let mut node = Node::new();
+        let mut unpinned = Node::new();
+        let old = node.replace_queue();
+        let new = node.replace_queue();
         assert_eq!((old, new), (unpinned.replace_queue(), unpinned.replace_queue()));
         for id in [0, old] {
             assert_eq!(node.run(command.clone().pinned_to(Some(id))), not_found(), "{command:?}");

@@ -48,7 +48,8 @@ fn effective(own: QueueSettings, settings: PolicySettings) -> QueueSettings {
 fn a_policy_applies_to_existing_and_later_queues_until_it_is_deleted() {
     let mut node = Replicas::new();
     node.run_all(vec![declare("work", classic()), declare("wait-1", classic())]);
-    let (dead_letter_exchange, dead_letter_routing_key) = (Some(String::new()), Some("work".into()));
+    let dead_letter_exchange = Some(String::new());
+    let dead_letter_routing_key = Some("work".into());
     node.run(set(policy("p", "^wait", PolicySettings { dead_letter_exchange, dead_letter_routing_key, ..ttl(300) })));
     node.run_all(vec![declare("wait-2", classic()), publish("", "wait-1"), publish("", "wait-2")]);
     node.advance(301);
@@ -76,7 +77,8 @@ fn only_the_highest_priority_applies_and_an_operator_policy_caps_it() {
 fn the_lower_limit_wins_and_each_dead_letter_argument_wins_on_its_own() {
     let dead_letter = Some(DeadLetter { exchange: "own".into(), routing_key: None });
     let own = QueueSettings { message_ttl_ms: 200, messages_max: 9, dead_letter, ..classic() };
-    let (dead_letter_exchange, dead_letter_routing_key) = (Some("other".into()), Some("key".into()));
+    let dead_letter_exchange = Some("other".into());
+    let dead_letter_routing_key = Some("key".into());
     let settings = PolicySettings { messages_max: Some(3), dead_letter_exchange, dead_letter_routing_key, ..ttl(500) };
     let found = effective(own, settings);
     assert_eq!((found.message_ttl_ms, found.messages_max), (200, 3));
@@ -141,7 +143,8 @@ fn redeclarations_and_updates_use_the_settings_without_the_policy() {
 fn a_policy_sets_the_alternate_of_an_exchange_that_has_none() {
     let mut node = Replicas::new();
     let exchange = |name: &str, alternate: &str| {
-        let (exchange, alternate) = (name.into(), alternate.into());
+        let exchange = name.into();
+        let alternate = alternate.into();
         Command::DeclareExchange(DeclareExchange { exchange, alternate, ..Default::default() })
     };
     let bind = Command::Bind(Binding { exchange: "lost".into(), destination: "q".into(), ..Default::default() });
@@ -180,7 +183,8 @@ fn a_change_reaches_many_queues_in_batches() {
 
 #[test]
 fn the_number_of_policies_is_limited() {
-    let (mut node, limit) = (Replicas::new(), limits::POLICIES_MAX);
+    let mut node = Replicas::new();
+    let limit = limits::POLICIES_MAX;
     let last = node.run_all((0..=limit).map(|number| set(policy(&number.to_string(), "q", ttl(1)))).collect());
     assert_eq!(last, Reply::Refused(Refusal::TooManyPolicies { limit }));
     assert_eq!(node.run(set(policy("0", "q", ttl(2)))), Reply::Done);
@@ -204,7 +208,8 @@ fn the_default_queue_type_applies_only_to_new_untyped_queues() {
 #[test]
 fn a_policy_key_on_a_declared_default_exchange_needs_write_permission() {
     let mut node = Replicas::new();
-    let (dead_letter_exchange, dead_letter_routing_key) = (Some("out".into()), Some("private".into()));
+    let dead_letter_exchange = Some("out".into());
+    let dead_letter_routing_key = Some("private".into());
     node.run(set(policy("p", "^wait", PolicySettings { dead_letter_exchange, dead_letter_routing_key, ..ttl(10) })));
     let wait = declare("wait", QueueSettings { dead_letter: Some(DeadLetter::default()), ..classic() });
     node.run_all(vec![declare("private", classic()), wait.scoped_to_user("ann"), publish("", "wait")]);

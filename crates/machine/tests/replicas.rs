@@ -12,7 +12,8 @@ pub struct Replicas {
 
 impl Replicas {
     pub fn new() -> Replicas {
-        let (store, restarted) = (MemoryStore::default(), MemoryStore::default());
+        let store = MemoryStore::default();
+        let restarted = MemoryStore::default();
         Replicas { machine: Machine::open(&store).unwrap(), store, restarted, at_ms: 1 }
     }
 

@@ -90,7 +90,8 @@ proptest! {
         ),
     ) {
         let mut backups = vec![Node::lead(MemoryStore::default(), START_MS).store];
-        let (mut sequences, mut leases) = (BTreeSet::new(), Vec::<Lease>::new());
+        let mut sequences = BTreeSet::new();
+        let mut leases = Vec::<Lease>::new();
         for (step, (backup, as_namespace, clock_ms)) in (1..).zip(steps) {
             // Under wrong clocks, the times of successive restores add up. Real times do not have equal sums either.
             let mut node = Node::restore(backup.get(&backups), clock_ms + (1000 << step), as_namespace);
@@ -135,7 +136,8 @@ fn an_accepted_loss_counts_as_one_restore() {
     let ack = |leases: &[Lease]| Command::Ack(Ack { queue: QUEUE.into(), leases: leases.to_vec() });
     let mut node = Node::lead(MemoryStore::default(), START_MS);
     node.publish(by(1)).unwrap();
-    let (held, outdated) = (node.receive_all(), node.store.clone());
+    let held = node.receive_all();
+    let outdated = node.store.clone();
     let (lost, _) = node.publish(by(2)).unwrap();
 
     // The clocks are behind the IDs.
@@ -162,7 +164,8 @@ fn a_namespace_that_the_catalog_has_lost_is_neither_reused_nor_deleted() {
         node.machine.catalog().get(name).unwrap().group_id
     };
     let mut node = Node::lead(MemoryStore::default(), START_MS);
-    let (old, outdated) = (create(&mut node, "old"), node.store.clone());
+    let old = create(&mut node, "old");
+    let outdated = node.store.clone();
     let lost = create(&mut node, "lost");
 
     let mut node =
@@ -179,7 +182,8 @@ fn a_namespace_that_the_catalog_has_lost_is_neither_reused_nor_deleted() {
 #[test]
 fn a_consumer_resumes_without_its_leases_after_a_restore() {
     let attach = |holding| {
-        let (queue, consumer_id) = (QUEUE.into(), "worker".into());
+        let queue = QUEUE.into();
+        let consumer_id = "worker".into();
         let attach = Attach { queue, consumer_id, credit: 1, session_timeout_ms: 1000, holding, ..Default::default() };
         Command::Attach(attach)
     };
@@ -204,7 +208,8 @@ fn a_consumer_resumes_without_its_leases_after_a_restore() {
 
 #[test]
 fn a_restored_queue_is_unused_until_a_consumer_attaches_again() {
-    let (queue, consumer_id) = (QUEUE.into(), "worker".into());
+    let queue = QUEUE.into();
+    let consumer_id = "worker".into();
     let attach = Attach { queue, consumer_id, credit: 1, session_timeout_ms: 1000, ..Default::default() };
     let delete = || Command::DeleteQueue(DeleteQueue { queue: QUEUE.into(), if_unused: true, ..Default::default() });
     let mut old = Node::lead(MemoryStore::default(), START_MS);

@@ -101,12 +101,15 @@ fn a_short_delay_ends_on_time_regardless_of_publish_order() {
 
 #[test]
 fn a_tick_releases_no_more_than_its_limit() {
-    let (full, in_place) = (limits::RELEASE_STEP_MAX as u64, limits::RELEASE_IN_PLACE_MAX as u64);
+    let full = limits::RELEASE_STEP_MAX as u64;
+    let in_place = limits::RELEASE_IN_PLACE_MAX as u64;
     for (group, limit, released) in [("a", 0, full), ("a", 7, 7), ("a", u32::MAX, full), ("", 7, 1 + in_place)] {
         let mut node = Node::with_queues(&["q"], &settings());
         // The expiry timers are due too, and must not overtake the remaining releases.
         node.fill(released + 1, |number, message| {
-            (message.delay_ms, message.group, message.ttl_ms) = (2_000, group.into(), (number == released).into());
+            message.delay_ms = 2_000;
+            message.group = group.into();
+            message.ttl_ms = (number == released).into();
         });
         node.apply(START_MS + 3_000, Command::Release(Release { limit }));
         assert_eq!((node.counts().ready, node.counts().scheduled), (released, 1));
@@ -118,7 +121,8 @@ fn a_tick_releases_no_more_than_its_limit() {
 fn a_tick_counts_each_queue_toward_its_limit() {
     let mut node = Node::with_queues(&["a", "b", "q"], &settings());
     node.fill(3, |number, message| {
-        (message.delay_ms, message.routing_key) = (1, ["a", "b", "q"][number as usize].into())
+        message.delay_ms = 1;
+        message.routing_key = ["a", "b", "q"][number as usize].into();
     });
     node.apply(START_MS + 1, Command::Release(Release { limit: 2 }));
     assert_eq!(node.counts().scheduled, 1);
@@ -246,7 +250,8 @@ fn a_large_recall_runs_in_bounded_steps_between_other_commands() {
         message.priority = (number % 2) as u32;
     });
     let mut cursor = Bytes::new();
-    let (mut mutated, mut steps) = (0, 0);
+    let mut mutated = 0;
+    let mut steps = 0;
     loop {
         let filter = Filter { scheduled: true, priority_min: 1, ..Filter::default() };
         let mutation = Some(Mutation::Recall(Recall {}));
@@ -293,7 +298,9 @@ fn a_selective_browse_scans_a_bounded_number_of_messages_and_returns_a_cursor() 
         let customer = if number == 70_000 { "42" } else { "7" };
         message.content.headers.insert("customer".into(), customer.into());
     });
-    let (mut cursor, mut pages, mut shown) = (Bytes::new(), 0, Vec::new());
+    let mut cursor = Bytes::new();
+    let mut pages = 0;
+    let mut shown = Vec::new();
     loop {
         let store = CountingStore { inner: &node.store, rows: Cell::new(0) };
         let page = node.machine.browse(&store, &browse(header("customer", "42"), cursor)).unwrap().unwrap();
@@ -381,7 +388,8 @@ fn a_dry_run_counts_in_bounded_steps_and_changes_nothing() {
     let filter = Filter { priority_min: 1, ..Filter::default() };
     let mutation = Some(Mutation::Recall(Recall {}));
     let mut command = MutateMatching { queue: "q".into(), filter, mutation, ..MutateMatching::default() };
-    let (mut sums, mut steps) = ((0, 0, 0), 0);
+    let mut sums = (0, 0, 0);
+    let mut steps = 0;
     loop {
         let counted = DryRun::default().count_mutation(&node.machine, &node.store, &command, START_MS).unwrap();
         let Reply::MutatedMatching { counts, next, .. } = counted else { panic!("{counted:?}") };

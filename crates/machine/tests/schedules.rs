@@ -422,7 +422,8 @@ fn a_carried_over_firing_does_not_revive_a_past_date_after_the_clock_is_set_back
     node.now_ms += 5000;
     let pattern = Some(Pattern::Dates(Dates { at_ms: vec![START_MS + 4000] }));
     node.apply(declare(&ScheduleDefinition { recurrence: Recurrence { pattern }, ..every(1000) }));
-    let (at_ms, expected_now_ms) = (START_MS + 2000, node.now_ms);
+    let at_ms = START_MS + 2000;
+    let expected_now_ms = node.now_ms;
     node.apply(Command::SetClusterTime(SetClusterTime { at_ms, expected_now_ms, expected_epoch: 0 }));
     node.now_ms = at_ms;
     assert_eq!(node.view().next_due_ms, 0);
@@ -435,7 +436,8 @@ fn a_carried_over_firing_is_not_repeated_after_the_clock_is_set_back() {
     let mut node = Node::new(&to_small(100_000, 1));
     assert_eq!(node.advance(190_000), [Unroutable]);
     node.apply(declare(&every(100_000)));
-    let (at_ms, expected_now_ms) = (START_MS + 50_000, node.now_ms);
+    let at_ms = START_MS + 50_000;
+    let expected_now_ms = node.now_ms;
     node.apply(Command::SetClusterTime(SetClusterTime { at_ms, expected_now_ms, expected_epoch: 0 }));
     node.now_ms = at_ms;
     assert_eq!(node.advance(50_000), [Stored]);

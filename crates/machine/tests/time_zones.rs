@@ -111,7 +111,8 @@ fn a_tzdb_update_moves_only_schedules_in_changed_time_zones() {
 fn a_replica_built_from_a_snapshot_computes_the_same_due_times() {
     let mut node = Node::new();
     node.declare("vancouver", "*/7 8-10 * * *", "America/Vancouver", |definition| {
-        (definition.jitter_ms, definition.misfires_max) = (100_000, 1000);
+        definition.jitter_ms = 100_000;
+        definition.misfires_max = 1000;
     });
     let mut before = node.copy();
     for each in [&mut node, &mut before] {
@@ -132,7 +133,8 @@ fn a_replica_built_from_a_snapshot_computes_the_same_due_times() {
 fn a_firing_delayed_by_jitter_survives_a_tzdb_update() {
     let mut node = Node::new();
     node.declare("vancouver", "0 9 * * *", "America/Vancouver", |definition| {
-        (definition.jitter_ms, definition.misfires_max) = (HOUR_MS, 1);
+        definition.jitter_ms = HOUR_MS;
+        definition.misfires_max = 1;
     });
     node.release(NINE_BEFORE_MS);
     assert_eq!((node.fired("vancouver"), node.next("vancouver")), (0, NINE_BEFORE_MS));

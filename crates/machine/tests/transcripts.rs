@@ -36,7 +36,8 @@ struct Block {
 
 /// Splits a transcript into blocks. Also returns any comments that follow the last block.
 fn blocks(text: &str) -> Result<(Vec<Block>, String), String> {
-    let (mut blocks, mut preface) = (Vec::new(), String::new());
+    let mut blocks = Vec::new();
+    let mut preface = String::new();
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {
         if line.is_empty() || line.starts_with('#') {

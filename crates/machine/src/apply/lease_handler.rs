@@ -35,7 +35,8 @@ impl LeaseHandler<'_> {
         debug_assert!(!self.queue.leases.is_successor(sequence), "message {sequence} must wait for an earlier version");
         debug_assert!(!ticket.is_expired(self.clock.now_ms()), "message {sequence} has expired");
         debug_assert!(!self.queue.settings().paused && self.queue.free_slots() > 0, "the queue may not deliver");
-        let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
+        let token = self.meta.next(Counter::LeaseToken);
+        let deadline_ms = self.deadline(consumer, timeout_ms);
         let settings = self.queue.settings();
         // Waiting for a rate limit is intended, so it must not make a running message look stalled.
         if (settings.rate_limit.is_some() || settings.group_rate_limit.is_some()) && ticket.pending_since_ms == 0 {
@@ -91,7 +92,8 @@ impl LeaseHandler<'_> {
     /// If the queue's work timeout has since been enabled or disabled, lease deadlines are added or removed to match.
     /// Existing deadlines are not extended.
     pub fn resume(&mut self, consumer: u64) -> Vec<Delivery> {
-        let (deadline_ms, mut deliveries) = (self.deadline(consumer, 0), Vec::new());
+        let deadline_ms = self.deadline(consumer, 0);
+        let mut deliveries = Vec::new();
         for &sequence in self.consumers.get(consumer).into_iter().flat_map(|it| it.held.keys()) {
             let table = &mut self.queue.leases;
             if table.get(sequence).is_some_and(|lease| (lease.deadline_ms == 0) != (deadline_ms == 0)) {

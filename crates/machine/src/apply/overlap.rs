@@ -84,7 +84,8 @@ impl HeldRun {
         ticket: &Ticket,
         message: &MessageRecord,
     ) -> Vec<HeldRun> {
-        let (message_id, can_replace) = (ticket.message_id, message.conflict_action.is_some());
+        let message_id = ticket.message_id;
+        let can_replace = message.conflict_action.is_some();
         // Any publisher can set the header, so it does not prove that the message is part of the run.
         let named = message.content.headers.get(SCHEDULE_HEADER).and_then(|name| step.schedules.names().get(name));
         let mut schedules: BTreeSet<u64> = named.copied().into_iter().collect();

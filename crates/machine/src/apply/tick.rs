@@ -109,7 +109,8 @@ pub fn next_due_ms(state: &State) -> Option<u64> {
 
 /// Fires up to `limit` timers and releases in the order of their deadlines, and returns their number.
 fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usize> {
-    let (mut fired, may_be_due) = (0, step.timers.may_be_due(step.clock));
+    let mut fired = 0;
+    let may_be_due = step.timers.may_be_due(step.clock);
     for row in step.timers.due(step.store, step.clock, limit)? {
         fired += release_before(step, Some(row.in_cluster_time(step.clock)), limit - fired)?;
         if fired == limit || step.budget.ends_tick() {
@@ -139,7 +140,8 @@ fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usi
 /// Releases that write no rows and forwarded messages have their own limit, and are not counted.
 fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, limit: usize) -> StoreResult<usize> {
     let now = Timer::release(u64::MAX, Position { due_at_ms: step.clock.now_ms(), sequence: u64::MAX });
-    let (until, mut released) = (next_timer.map_or(now, |next| next.min(now)), 0);
+    let until = next_timer.map_or(now, |next| next.min(now));
+    let mut released = 0;
     while released < limit
         && !step.budget.ends_tick()
         && let Some((timer, ticket)) = &step.due.next_release(step.store, step.queues, until)?

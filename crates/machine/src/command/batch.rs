@@ -63,7 +63,8 @@ pub enum BatchError {
 impl Batch {
     /// Encodes commands as one log entry's payload.
     pub fn encode(stamp: impl Into<Stamp>, commands: impl IntoIterator<Item = Command>) -> Bytes {
-        let (stamp, commands) = (stamp.into(), commands.into_iter().map(Command::compact).collect());
+        let stamp = stamp.into();
+        let commands = commands.into_iter().map(Command::compact).collect();
         let batch = Batch { at_ms: stamp.at_ms, settings: stamp.settings, commands };
         let mut buffer = Vec::with_capacity(1 + batch.encoded_len());
         buffer.push(BATCH_VERSION);

@@ -237,7 +237,8 @@ impl PublishMessage {
 
 /// Returns `true` if two values are equal. Empty values take a fast path, because most message fields are empty.
 fn is_same<T: AsRef<[u8]>>(one: &T, other: &T) -> bool {
-    let (one, other) = (one.as_ref(), other.as_ref());
+    let one = one.as_ref();
+    let other = other.as_ref();
     one.len() == other.len() && (one.is_empty() || one == other)
 }
 
@@ -310,7 +311,8 @@ mod tests {
     #[test]
     fn the_envelope_decodes_every_command() {
         for attribute in include_str!("kind.rs").split("tag = \"").skip(1) {
-            let (tag, mut encoded) = (attribute.split_once('"').unwrap().0.parse().unwrap(), Vec::new());
+            let tag = attribute.split_once('"').unwrap().0.parse().unwrap();
+            let mut encoded = Vec::new();
             prost::encoding::message::encode(tag, &(), &mut encoded);
             assert!(Envelope::decode(&encoded[..]).unwrap().command.is_some(), "add {tag} to `Envelope`'s tags");
         }

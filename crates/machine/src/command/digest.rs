@@ -31,12 +31,14 @@ impl Command {
             }
             Command::Mutate(mutate) if mutate.producer.is_some() => {
                 let mut mutate = mutate.clone();
-                (mutate.producer, mutate.recall_pattern) = (None, None);
+                mutate.producer = None;
+                mutate.recall_pattern = None;
                 hash_encoded(3, &mutate.encode_to_vec())
             }
             Command::MutateById(mutate) if mutate.producer.is_some() => {
                 let mut mutate = mutate.clone();
-                (mutate.producer, mutate.recall_pattern) = (None, None);
+                mutate.producer = None;
+                mutate.recall_pattern = None;
                 hash_encoded(4, &mutate.encode_to_vec())
             }
             _ => return self,
@@ -47,7 +49,8 @@ impl Command {
                 [] => digest,
                 position => hash_encoded(6, &[&digest.to_be_bytes()[..], position].concat()),
             };
-            (producer.digest, producer.digest_rule) = (digest, DIGEST_RULE);
+            producer.digest = digest;
+            producer.digest_rule = DIGEST_RULE;
         }
         self
     }

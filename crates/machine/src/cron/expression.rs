@@ -137,7 +137,8 @@ fn matching_days(dates: &[Item], weekdays: &[Item], needs_both: bool) -> [[u64; 
     for (row, length) in days.iter_mut().zip(28..) {
         for (matching, first_weekday) in row.iter_mut().zip(0..) {
             let month = Month { length, first_weekday };
-            let (by_date, by_weekday) = (month.dates(dates), month.weekdays(weekdays));
+            let by_date = month.dates(dates);
+            let by_weekday = month.weekdays(weekdays);
             *matching = if needs_both { by_date & by_weekday } else { by_date | by_weekday };
         }
     }

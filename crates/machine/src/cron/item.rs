@@ -155,7 +155,8 @@ fn every(field: Field, step: u32, others: &[&str]) -> Result<Item, String> {
     if step < field.size() {
         return Ok(Item::Every { step });
     }
-    let (min, largest) = (field.min(), field.size() - 1);
+    let min = field.min();
+    let largest = field.size() - 1;
     // Allow the crontab idiom `*/100,1-7` in the day-of-month field. `*/100` matches no additional days, but its
     // leading `*` makes cron require a match on both the day of the month and the day of the week. With `MON` as the
     // day of the week, the expression selects the first Monday of the month.
@@ -228,7 +229,8 @@ fn range(field: Field, text: &str) -> Result<(u32, u32), String> {
     if first.is_empty() || last.is_empty() || last.contains('-') {
         return Err("is not a valid range: use one start and one end value, as in `1-5`".into());
     }
-    let (first, last) = (value(field, first)?, value(field, last)?);
+    let first = value(field, first)?;
+    let last = value(field, last)?;
     Ok(match (field, first % 7, last) {
         (Field::DayOfWeek, 0, 0 | 7) if first == last || first == 7 => (0, 0),
         (Field::DayOfWeek, 0, 7) => (0, 6),
@@ -240,7 +242,8 @@ fn range(field: Field, text: &str) -> Result<(u32, u32), String> {
 
 /// Parses a number or a name.
 pub fn value(field: Field, text: &str) -> Result<u32, String> {
-    let (min, max) = (field.min(), field.max());
+    let min = field.min();
+    let max = field.max();
     if text.is_empty() {
         return Err(format!("is missing a value: use a number from {min} to {max}"));
     }

@@ -29,7 +29,8 @@ impl Machine {
 
     /// Returns the route that `command` would remove, or `None` unless it removes an existing binding or exchange.
     pub fn removed_route(&self, command: &Command) -> Option<RemovedRoute<'_>> {
-        let (topology, queues) = (&self.state.topology, &self.state.queues);
+        let topology = &self.state.topology;
+        let queues = &self.state.queues;
         let (source, destination) = match command {
             Command::Unbind(unbind) => {
                 let bound = topology.bindings().get(&topology.binding_ids(&unbind.binding).next()?)?;

@@ -234,7 +234,8 @@ mod tests {
         }
 
         fn exchange(&mut self, exchange: &str, kind: ExchangeKind, alternate: &str) {
-            let (exchange, alternate) = (exchange.to_owned(), alternate.to_owned());
+            let exchange = exchange.to_owned();
+            let alternate = alternate.to_owned();
             self.apply(Command::DeclareExchange(DeclareExchange {
                 exchange,
                 kind: kind.into(),
@@ -375,8 +376,9 @@ mod tests {
         for routing_key in (0..100).map(|number| number.to_string()) {
             let binding =
                 Binding { exchange: "to-queue".into(), destination: "q".into(), routing_key, ..Binding::default() };
-            let (exchange, destination, destination_kind) =
-                ("to-itself".into(), "to-itself".into(), DestinationKind::Exchange.into());
+            let exchange = "to-itself".into();
+            let destination = "to-itself".into();
+            let destination_kind = DestinationKind::Exchange.into();
             namespace.apply(Command::Bind(Binding { exchange, destination, destination_kind, ..binding.clone() }));
             namespace.apply(Command::Bind(binding));
         }

@@ -96,7 +96,8 @@ impl ErrorScan {
         may_list: impl Fn(&str) -> bool,
         may_browse: impl Fn(&str) -> bool,
     ) -> StoreResult<bool> {
-        let (queues, mut units) = (&machine.state.queues, 0);
+        let queues = &machine.state.queues;
+        let mut units = 0;
         // A message can move to a queue that has been read already.
         let spans_queues = self.queues.1 == Bound::Unbounded;
         let departures = || -> u64 {
@@ -178,7 +179,8 @@ impl ErrorScan {
         group.messages += 1;
         group.first_at_ms = group.first_at_ms.min(failure.at_ms);
         if failure.at_ms >= group.latest.at_ms {
-            (group.latest, group.latest_sequence) = (failure, view.sequence);
+            group.latest = failure;
+            group.latest_sequence = view.sequence;
         }
     }
 }

@@ -139,7 +139,8 @@ impl Machine {
         let Some(queue) = self.state.queues.find(queue) else {
             return Ok(Err(Refusal::QueueNotFound { queue: queue.to_owned() }));
         };
-        let (upstream, last) = (self.state.contents(queue.id), self.state.meta.row().last_sequence);
+        let upstream = self.state.contents(queue.id);
+        let last = self.state.meta.row().last_sequence;
         let start_of = |queue| RecordKey { queue, due_ms: 0, sequence: 0 };
         let mut cursor = match Cursor::decode(cursor) {
             Some(cursor) if cursor.queue_id == queue.id => cursor,
@@ -189,7 +190,9 @@ struct Scan<'a> {
 
 impl Scan<'_> {
     fn read_page(&mut self, store: &impl StoreRead) -> StoreResult<Vec<Exported>> {
-        let (mut messages, mut bytes, mut examined) = (Vec::new(), 0, 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        let mut examined = 0;
         let end = end_of(self.cursor.from.queue);
         while self.cursor.from < end {
             let limit = if self.cursor.from.due_ms == 0 { 1 } else { SMALL_ROWS };
@@ -219,7 +222,8 @@ impl Scan<'_> {
 
     /// Returns the message of a record, if it still exists and matches the filter.
     fn visit(&mut self, store: &impl StoreRead, at: RecordKey, value: Value) -> StoreResult<Option<Exported>> {
-        let (machine, record) = (self.machine, message_records::decode_shared(value)?);
+        let machine = self.machine;
+        let record = message_records::decode_shared(value)?;
         self.bytes_read += record.size() as u64;
         let source = &machine.state.queues[at.queue];
         let found = match messages::locate_leased(source, at.sequence) {
@@ -227,7 +231,8 @@ impl Scan<'_> {
             leased => leased,
         };
         let Some(found) = found else { return Ok(None) };
-        let (ticket, is_held) = (found.ticket, at.queue != self.queue.id);
+        let ticket = found.ticket;
+        let is_held = at.queue != self.queue.id;
         let Some(mut view) = self.matching_view(store, at.queue, found.clone())? else { return Ok(None) };
         // Once its window has ended, other messages can have the same ID.
         if self.queue.dedupe.find(store, &machine.state.clock, &record.dedupe_id)? != Some(at.sequence) {
@@ -285,7 +290,9 @@ impl Scan<'_> {
         source: u64,
         found: Located,
     ) -> StoreResult<Option<MessageView>> {
-        let (machine, queue, filter) = (self.machine, self.queue, self.filter);
+        let machine = self.machine;
+        let queue = self.queue;
+        let filter = self.filter;
         let contents = machine.state.contents(queue.id);
         match contents.show(store, &machine.state.queues[source], found, &mut self.bytes_read)? {
             Some(entry) if entry.matches(store, queue, filter, &mut self.bytes_read)? => {

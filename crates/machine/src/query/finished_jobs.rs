@@ -133,9 +133,11 @@ impl FinishedScan {
 
     fn find_details(&mut self, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
         let wanted: BTreeSet<u32> = self.unresolved.keys().map(|&sequence| sequence as u32).collect();
-        let (row, mut bytes_read) = (queue.history.row(), 0);
+        let row = queue.history.row();
+        let mut bytes_read = 0;
         for _ in 0..STEP_ROWS_MAX {
-            let (before, mut events) = (self.resolve_before.min(row.next_page), Vec::new());
+            let before = self.resolve_before.min(row.next_page);
+            let mut events = Vec::new();
             if before <= row.first_page {
                 self.unresolved.clear();
             }

@@ -103,7 +103,8 @@ pub(super) fn count_firings(
     steps: usize,
     counts: &mut [DueCount],
 ) {
-    let (next_due_ms, due) = (schedule.next_due_ms(clock), Due::requested_by(&schedule.row().definition.message));
+    let next_due_ms = schedule.next_due_ms(clock);
+    let due = Due::requested_by(&schedule.row().definition.message);
     let due_at = |fires_ms| due.resolve(fires_ms, queue.settings().default_delay_ms);
     let delay_ms = if matches!(due, Due::At(_)) { 0 } else { due_at(0) };
     let last_ms = counts.iter().map(|count| count.until_ms(now_ms)).max().unwrap_or(0);
@@ -124,7 +125,8 @@ pub(super) fn count_firings(
     let mut next_ms = Some(next_due_ms).filter(|due_ms| *due_ms > 0 && is_within(due_ms));
     // Track the first due time and the number of consecutive firings that were not skipped. They are used later to
     // compute the average interval between firings.
-    let (mut first_ms, mut seen) = (next_due_ms, 0);
+    let mut first_ms = next_due_ms;
+    let mut seen = 0;
     for _ in 0..steps.max(2) {
         let Some(due_ms) = next_ms else { return };
         let after_ms = if add(schedule.fires_at(due_ms)) {
@@ -135,7 +137,8 @@ pub(super) fn count_firings(
         };
         next_ms = schedule.next_after(after_ms).filter(is_within);
         if after_ms != due_ms {
-            (first_ms, seen) = (next_ms.unwrap_or(after_ms), 0);
+            first_ms = next_ms.unwrap_or(after_ms);
+            seen = 0;
         }
     }
     let Some(beyond_ms) = next_ms else { return };

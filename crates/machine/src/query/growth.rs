@@ -41,7 +41,8 @@ impl Machine {
             routing_budget: ROUTING_COST_MAX,
             bytes_read: 0,
         };
-        let (mut total, mut copies) = (Growth::NONE, 0);
+        let mut total = Growth::NONE;
+        let mut copies = 0;
         for message in batch {
             let Ok(route) = resolver.route(message, &mut estimator.routing_budget) else { return Ok(Growth::UNKNOWN) };
             for queue_id in route.queues() {
@@ -82,7 +83,8 @@ impl<'a> Estimator<'a> {
         if queue.dedupe.find(store, &self.state.clock, &new.dedupe_id)?.is_some() {
             return Ok(Growth::NONE);
         }
-        let (id, bytes) = ((queue.id, new.content.message_id.as_str()), Load::from(&new.content).bytes);
+        let id = (queue.id, new.content.message_id.as_str());
+        let bytes = Load::from(&new.content).bytes;
         if let Some(options) = self.patterns.permitted(new.on_conflict, new.recall_pattern.as_deref(), &queue.name)
             && !self.spent.contains(&id)
             && let Some(old) = self.newest_waiting(store, queue, new)?

@@ -73,7 +73,8 @@ impl Machine {
             HistorySubject::Sequence(sequence) => (sequence, |event| event.sequence),
         };
         let row = queue.history.row();
-        let (mut before, mut events) = (before.unwrap_or(u64::MAX).min(row.next_page), Vec::new());
+        let mut before = before.unwrap_or(u64::MAX).min(row.next_page);
+        let mut events = Vec::new();
         let mut bytes_read = 0;
         for _ in 0..SEGMENTS_MAX {
             if before <= row.first_page || events.len() >= HISTORY_EVENTS_MAX || bytes_read >= QUERY_READ_BYTES_MAX {
@@ -91,7 +92,8 @@ impl Machine {
     }
 
     pub(super) fn history_coverage(&self, queue: &Queue) -> HistoryCoverage {
-        let (row, settings) = (queue.history.row(), queue.history_settings());
+        let row = queue.history.row();
+        let settings = queue.history_settings();
         let enabled = !settings.disabled;
         // The time of the last deleted event would suggest that the history still covers that event.
         let retained_from_ms = self.now_ms().saturating_sub(settings.effective_retention_ms());

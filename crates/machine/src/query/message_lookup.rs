@@ -75,7 +75,8 @@ impl Machine {
         let mut page = contents.with_id(store, message_id, after)?;
         page.merge(contents.failed_with_id(store, key::hash(message_id), after)?);
         let IdPage { sequences, mut entries, hints, has_more, .. } = page;
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         for sequence in sequences {
             if bytes > PAGE_BYTES_MAX {
                 return Ok(Some(Found { messages, has_more: true }));
@@ -109,7 +110,8 @@ impl Machine {
         let priority = found.ticket.priority;
         let mut view = self.message_view(store, &self.state.queues[held.holding], found, with_body)?;
         if let Some(MessageView { record, .. }) = &mut view {
-            (record.priority, record.content.headers) = (priority, held.row.content.headers);
+            record.priority = priority;
+            record.content.headers = held.row.content.headers;
         }
         Ok(view.map(|view| MessageView { last_failure: None, ..view }))
     }
@@ -130,7 +132,8 @@ impl Machine {
         };
         record.rank_offset = ticket.rank_offset;
         if !with_body {
-            (record.content.body, record.shared_body) = (Bytes::new(), 0);
+            record.content.body = Bytes::new();
+            record.shared_body = 0;
         }
         let last_failure = last_failures::read(store, queue, &Located { state, position, ticket }, &record)?;
         // The stored history of a retained or failed message does not include its latest death yet.

@@ -44,7 +44,8 @@ impl PeriodCounts {
 
     /// Adds a queue to count.
     pub fn push(&mut self, queue: &Queue, periods: &Periods) {
-        let (range_ms, scheduled) = (periods.range_ms(), queue.counts().scheduled);
+        let range_ms = periods.range_ms();
+        let scheduled = queue.counts().scheduled;
         let is_large = scheduled >= LARGE_QUEUE_MESSAGES;
         let is_long = (range_ms.end - range_ms.start) / self.aligned.width_ms() > COUNTS_MAX;
         let resolution = if is_large && is_long { Resolution::COARSEST } else { self.aligned };
@@ -61,7 +62,8 @@ impl PeriodCounts {
         mut add: impl FnMut(usize, u64),
     ) -> StoreResult<u64> {
         let Some(Read { queue_id, resolution, range_ms }) = self.pending.pop() else { return Ok(0) };
-        let (width_ms, mut cost) = (resolution.width_ms(), SEEK_COST);
+        let width_ms = resolution.width_ms();
+        let mut cost = SEEK_COST;
         let widened_ms = range_ms.start..range_ms.end.next_multiple_of(width_ms);
         let visit = |start_ms: u64, count: u64| {
             cost += 1;

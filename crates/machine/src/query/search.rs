@@ -153,7 +153,8 @@ impl Search {
         purpose: SearchPurpose,
         mut allows: impl FnMut(&str, bool) -> bool,
     ) -> Result<Search, Refusal> {
-        let (queues, last_sequence) = (&machine.state.queues, machine.state.meta.row().last_sequence);
+        let queues = &machine.state.queues;
+        let last_sequence = machine.state.meta.row().last_sequence;
         let mut ids = match queue {
             Some(name) => vec![queues.resolve(name)?],
             None => queues.names().values().copied().collect(),
@@ -368,7 +369,8 @@ impl Search {
 
     /// Looks up the next few candidates, and returns those that still exist and meet all conditions.
     pub fn resolve(&mut self, machine: &Machine, store: &impl StoreRead) -> StoreResult<Vec<SearchMatch>> {
-        let (mut matches, mut bytes_read) = (Vec::new(), 0);
+        let mut matches = Vec::new();
+        let mut bytes_read = 0;
         for _ in 0..RESOLVE_CANDIDATES_MAX {
             let Some(candidate) = self.candidates.pop_front() else { break };
             let Some(queue) = machine.state.queues.live(candidate.at.queue) else { continue };

@@ -172,7 +172,8 @@ impl Machine {
     /// Returns the total usage of all queues. Deleted queues are excluded, even if their messages have not been cleaned
     /// up yet.
     pub fn usage(&self) -> Usage {
-        let (queues, total) = (self.state.queues.names().len() as u64, self.state.queues.occupancy());
+        let queues = self.state.queues.names().len() as u64;
+        let total = self.state.queues.occupancy();
         Usage { queues, messages: total.messages, bytes: total.bytes }
     }
 

@@ -160,9 +160,11 @@ impl TimelineScan {
 
     /// Adds what delayed exchanges hold for the only selected queue.
     fn add_held(&mut self, machine: &Machine, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
-        let (queues, range_ms) = (&machine.state.queues, self.periods.range_ms());
+        let queues = &machine.state.queues;
+        let range_ms = self.periods.range_ms();
         let held = HeldCount::new(store, machine.state.contents(queue.id), range_ms.clone())?;
-        (self.timeline.messages_estimated, self.timeline.truncated) = (!held.covers(range_ms.end), held.is_truncated);
+        self.timeline.messages_estimated = !held.covers(range_ms.end);
+        self.timeline.truncated = held.is_truncated;
         let mut reads = PeriodCounts::new(&self.periods);
         held.whole.iter().for_each(|id| self.reads.push(&queues[*id], &self.periods));
         if self.timeline.messages_estimated {
@@ -223,7 +225,8 @@ impl TimelineScan {
     }
 
     fn start_queue(&mut self, queue: &Queue) {
-        let (counts, timeline) = (queue.counts(), &mut self.timeline);
+        let counts = queue.counts();
+        let timeline = &mut self.timeline;
         timeline.counts.scheduled += counts.scheduled;
         timeline.counts.ready += counts.ready;
         timeline.counts.leased += counts.leased;
@@ -265,7 +268,8 @@ impl TimelineScan {
     }
 
     fn add_schedule(&mut self, schedule: &Schedule, clock: &Clock) {
-        let (range_ms, definition) = (self.periods.range_ms(), &schedule.row().definition);
+        let range_ms = self.periods.range_ms();
+        let definition = &schedule.row().definition;
         let left = schedule.firings_left().map_or(u64::MAX, u64::from);
         let first_ms = match schedule.next_due_ms(clock) {
             due_ms if due_ms == 0 || schedule.row().paused => None,

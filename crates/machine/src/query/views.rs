@@ -288,7 +288,8 @@ impl Machine {
         exchange: Option<&str>,
         after: u64,
     ) -> Option<impl Iterator<Item = (u64, &'m Binding)> + use<'m>> {
-        let (topology, from) = (&self.state.topology, after.saturating_add(1));
+        let topology = &self.state.topology;
+        let from = after.saturating_add(1);
         let ids: Box<dyn Iterator<Item = &u64>> = match exchange {
             None => Box::new(topology.bindings().range(from..).map(|(id, _)| id)),
             Some(name) => Box::new(topology.exchange(topology.find(name)?)?.bindings.range(from..)),

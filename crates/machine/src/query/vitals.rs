@@ -147,11 +147,13 @@ impl Machine {
         scan: &VitalsScan,
         filter: impl Fn(&str) -> bool,
     ) -> StoreResult<(Vec<Vitals>, Option<VitalsScan>)> {
-        let (mut probe, mut page) = (Probe { machine: self, store, reads: 0 }, Vec::<Vitals>::new());
+        let mut probe = Probe { machine: self, store, reads: 0 };
+        let mut page = Vec::<Vitals>::new();
         let queues = &self.state.queues;
         for id in ids_by_prefix(queues.names(), &scan.prefix, scan.after.as_deref(), filter).take(scan.limit) {
             if page.len() == PAGE_QUEUES_MAX || probe.reads >= PAGE_READS_MAX {
-                let (after, limit) = (page.last().map(|last| last.name.clone()), scan.limit - page.len());
+                let after = page.last().map(|last| last.name.clone());
+                let limit = scan.limit - page.len();
                 return Ok((page, Some(VitalsScan { after, limit, ..scan.clone() })));
             }
             page.push(probe.vitals(&queues[id], scan.finds_obstacles)?);
@@ -212,7 +214,9 @@ impl<S: StoreRead> Probe<'_, S> {
     }
 
     fn obstacle(&mut self, queue: &Queue, oldest: Position, ticket: &Ticket) -> StoreResult<Obstacle> {
-        let (state, settings, roster) = (&self.machine.state, queue.settings(), &queue.roster);
+        let state = &self.machine.state;
+        let settings = queue.settings();
+        let roster = &queue.roster;
         if settings.paused {
             return Ok(Obstacle::Paused);
         }
@@ -255,8 +259,10 @@ impl<S: StoreRead> Probe<'_, S> {
         self.reads += 1;
         let group: Option<GroupRecord> = self.store.get_record(Table::Groups, &key::group(queue.id, ticket.group))?;
         let Some(group) = group.filter(|group| ticket.group != 0 && group.turn.is_none()) else { return Ok(None) };
-        let (settings, now_ms) = (queue.settings(), self.machine.state.clock.elapsed_ms());
-        let (slots, has_current) = (settings.group_concurrency_max.max(1), group.current != 0 && group.retry.is_none());
+        let settings = queue.settings();
+        let now_ms = self.machine.state.clock.elapsed_ms();
+        let slots = settings.group_concurrency_max.max(1);
+        let has_current = group.current != 0 && group.retry.is_none();
         let lacks_token = |limit: &RateLimit| group.bucket.unwrap_or_default().available(*limit, now_ms) == 0;
         let obstacle = match settings.group_rate_limit.filter(lacks_token) {
             _ if slots == 1 && has_current && queue.leases.get(group.current).is_none() => {

@@ -67,7 +67,9 @@ impl Machine {
         lead_time_ms: u64,
     ) -> StoreResult<Option<Workload>> {
         let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
-        let (state, leased, deliverable) = (&self.state, queue.leases.count(), queue.ready.deliverable());
+        let state = &self.state;
+        let leased = queue.leases.count();
+        let deliverable = queue.ready.deliverable();
         if queue.settings().paused || self.is_paused() {
             return Ok(Some(Workload { leased, ..Workload::default() }));
         }

@@ -42,7 +42,8 @@ impl From<RateLimit> for Shape {
         let slack_ms =
             tolerated_ms.saturating_sub((burst - 1) * interval_ms / count).min(interval_ms / RATE_LOSS_PARTS);
         // The slack enlarges the bucket and slows the refill by the same number of tokens per interval.
-        let (refill, period_ms) = (count * TOKEN, interval_ms + slack_ms);
+        let refill = count * TOKEN;
+        let period_ms = interval_ms + slack_ms;
         Shape { capacity: burst * TOKEN + refill * slack_ms / period_ms, refill, period_ms }
     }
 }
@@ -101,7 +102,9 @@ mod tests {
 
     /// Returns the delivery times of a backlog when each timer fires late by the next value of `lateness`.
     fn drain(limit: RateLimit, lateness: impl IntoIterator<Item = u64>) -> Vec<u64> {
-        let (mut bucket, mut now_ms, mut times) = (TokenBucket::default(), 1, Vec::new());
+        let mut bucket = TokenBucket::default();
+        let mut now_ms = 1;
+        let mut times = Vec::new();
         for late_ms in lateness {
             while bucket.wait_ms(limit, now_ms) == 0 {
                 bucket.take(limit, now_ms);

@@ -116,7 +116,8 @@ impl Calendar {
 
     /// Returns the first matching local time at or after `from`.
     fn first_wall_at(&self, from: i64) -> Option<i64> {
-        let (midnight, time) = (from - from.rem_euclid(DAY_S), from.rem_euclid(DAY_S));
+        let midnight = from - from.rem_euclid(DAY_S);
+        let time = from.rem_euclid(DAY_S);
         let first_date = civil(from)?.date();
         if self.days_of_month(first_date) & (1 << first_date.day()) != 0
             && let Some(second) = self.first_time_at(u32::try_from(time).ok()?)
@@ -124,7 +125,8 @@ impl Calendar {
             return Some(midnight + i64::from(second));
         }
         let second = self.first_time_at(0)?;
-        let (mut date, mut midnight) = (first_date.tomorrow().ok()?, midnight + DAY_S);
+        let mut date = first_date.tomorrow().ok()?;
+        let mut midnight = midnight + DAY_S;
         while date.year() - first_date.year() <= YEARS_MAX {
             let today = u32::from(date.day().unsigned_abs());
             if let Some(day) = first_bit_from(self.days_of_month(date), today) {
@@ -149,7 +151,9 @@ impl Calendar {
 
     /// Returns the first matching time of day at or after `from`, in seconds since midnight.
     fn first_time_at(&self, from: u32) -> Option<u32> {
-        let (hour, minute, second) = (from / 3600, from / 60 % 60, from % 60);
+        let hour = from / 3600;
+        let minute = from / 60 % 60;
+        let second = from % 60;
         let first_second = first_bit_from(self.seconds, 0)?;
         if self.hours & (1 << hour) != 0 {
             if self.minutes & (1 << minute) != 0
@@ -205,7 +209,8 @@ mod tests {
         while let Some(due) = calendar.next_after(after).filter(|due| *due < instant(to)) {
             assert!(due > after, "{due} does not come after {after}");
             let at = due as i64 / 1000;
-            let (wall, offset) = (civil(calendar.zone.wall_at(at)).unwrap(), calendar.zone.offset_at(at) / 60);
+            let wall = civil(calendar.zone.wall_at(at)).unwrap();
+            let offset = calendar.zone.offset_at(at) / 60;
             let sign = if offset < 0 { '-' } else { '+' };
             let offset = format!("{sign}{:02}:{:02}", offset.abs() / 60, offset.abs() % 60);
             found.push(format!("{:02} {} {offset}", wall.day(), wall.time()).replace(":00 ", " "));

@@ -158,7 +158,8 @@ mod tests {
             ("UTC", Minute, "2024-01-01T00:00Z", &[1; TIMELINE_BUCKETS_MAX]),
         ];
         for (zone, unit, start, minutes) in cases {
-            let (start_ms, end_ms) = (ms(start), ms(start) + minutes.iter().sum::<u64>() * 60_000);
+            let start_ms = ms(start);
+            let end_ms = ms(start) + minutes.iter().sum::<u64>() * 60_000;
             for from_ms in [start_ms, start_ms + minutes[0] * 60_000 - 1] {
                 let periods = Periods::covering(from_ms..end_ms, unit, &TimeZoneDatabase::original(), zone).unwrap();
                 let lengths: Vec<u64> = periods.ranges_ms().map(|it| (it.end - it.start) / 60_000).collect();

@@ -73,7 +73,8 @@ impl Zone {
         let mut before = (i64::MIN, self.offset_at(CHECKED_FROM_S));
         let mut last_at = i64::MIN;
         for change in self.rules.following(Timestamp::from_second(CHECKED_FROM_S).unwrap_or(Timestamp::MIN)) {
-            let (at, offset) = (change.timestamp().as_second(), i64::from(change.offset().seconds()));
+            let at = change.timestamp().as_second();
+            let offset = i64::from(change.offset().seconds());
             // Guard against an infinite loop. If the file has no rule for times after its last transition, jiff-core
             // 1.0.1 yields that transition forever.
             if at > CHECKED_UNTIL_S || at <= last_at {
@@ -122,10 +123,12 @@ impl Zone {
     pub fn transition_hours(&self, from: i64) -> u64 {
         let mut hours = 0;
         for start in (from..from + LOOKAHEAD_S).step_by(CHANGES_APART_S as usize) {
-            let (before, after) = (self.offset_at(start), self.offset_at(start + CHANGES_APART_S));
+            let before = self.offset_at(start);
+            let after = self.offset_at(start + CHANGES_APART_S);
             if before != after {
                 let at = self.change_between(start, start + CHANGES_APART_S);
-                let (first, last) = (at + before.min(after), at + before.max(after) - 1);
+                let first = at + before.min(after);
+                let last = at + before.max(after) - 1;
                 hours = (first / 3600..=last / 3600).fold(hours, |hours, hour| hours | 1 << hour.rem_euclid(24));
             }
         }

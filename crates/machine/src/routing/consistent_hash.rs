@@ -106,7 +106,8 @@ fn mix(value: u64) -> u64 {
 fn negative_log2(draw: u64) -> u128 {
     let draw = draw.max(1);
     let zeros = draw.leading_zeros();
-    let (mut mantissa, mut fraction) = (u128::from(draw << zeros), 0_u128);
+    let mut mantissa = u128::from(draw << zeros);
+    let mut fraction = 0_u128;
     // Squaring the mantissa doubles its logarithm, which yields the next bit of the fraction.
     for _ in 0..FRACTION_BITS {
         let square = mantissa * mantissa;

@@ -262,7 +262,8 @@ mod tests {
             }
         }
         for shared in ["a", "c"] {
-            let (mut found, mut budget) = (BTreeSet::new(), 10);
+            let mut found = BTreeSet::new();
+            let mut budget = 10;
             index.route(Headers::from_texts(&headers(&[(shared, "1"), ("b", "700")])), &mut found, &mut budget);
             assert_eq!(found, BTreeSet::from([Destination::Queue(700)]));
             assert!(budget > 0);

@@ -294,7 +294,8 @@ mod tests {
                     trie.bind(Destination::Queue(1000 + u64::from(number)), &pattern);
                 }
             }
-            let (mut found, mut budget) = (BTreeSet::new(), usize::MAX);
+            let mut found = BTreeSet::new();
+            let mut budget = usize::MAX;
             trie.route("order.eu.paid", &mut found, &mut budget);
             assert_eq!(found.len(), 3);
             usize::MAX - budget

@@ -48,7 +48,8 @@ impl Clock {
     pub(super) fn save(&self, meta: &mut MetaRecord) {
         meta.now_ms = self.now_ms;
         if let Some(time) = &mut meta.time {
-            (time.shift_ms, time.settings) = (self.shift_ms, self.epoch);
+            time.shift_ms = self.shift_ms;
+            time.settings = self.epoch;
             Rewind { before_ms: time.before_ms, after_ms: time.after_ms, replan_from: time.replan_from } = self.rewind;
         }
     }
@@ -121,9 +122,11 @@ impl Clock {
         if rewind.replan_from != 0 {
             // Some schedules have not been updated for the previous time change yet. The new change comes from the
             // system Raft group and cannot be deferred, so merge the two changes.
-            (rewind.before_ms, rewind.after_ms) = (rewind.before_ms.max(before_ms), after_ms);
+            rewind.before_ms = rewind.before_ms.max(before_ms);
+            rewind.after_ms = after_ms;
         } else if after_ms < before_ms {
-            (rewind.before_ms, rewind.after_ms) = (before_ms, after_ms);
+            rewind.before_ms = before_ms;
+            rewind.after_ms = after_ms;
         }
     }
 }

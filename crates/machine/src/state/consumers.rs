@@ -156,7 +156,8 @@ impl<S: Store> ConsumerHandler<'_, S> {
         {
             return Err(Refusal::StaleAttach { epoch: command.epoch, current: row.epoch });
         }
-        let (key, roster) = (existing.map(|it| it.key), &self.queue.roster);
+        let key = existing.map(|it| it.key);
+        let roster = &self.queue.roster;
         if command.exclusive_owner || existing.is_some_and(|it| it.row.exclusive_owner) {
             // A queue has at most one exclusive owner. A session cannot switch between being the owner and being a
             // regular consumer when it reattaches.
@@ -240,7 +241,8 @@ impl<S: Store> ConsumerHandler<'_, S> {
         let clock = self.clock;
         self.update(key, |row| {
             row.session_deadline_ms = clock.deadline_after(row.session_timeout_ms);
-            (row.detached_cleanly, row.attempted_through) = (in_order, attempted_through);
+            row.detached_cleanly = in_order;
+            row.attempted_through = attempted_through;
             row.attempted_several = attempted > 1;
         });
     }

@@ -31,7 +31,9 @@ pub fn scan_due<'a>(
         }
         Ok(())
     };
-    let (mut fronts, mut rows, mut last) = (BTreeMap::new(), Vec::new(), None);
+    let mut fronts = BTreeMap::new();
+    let mut rows = Vec::new();
+    let mut last = None;
     for lane in 0..lanes.len() {
         read(&mut fronts, lane, first.max(parse_cursor(from).unwrap_or(Position::MIN)))?;
     }

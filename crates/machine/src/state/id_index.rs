@@ -143,7 +143,8 @@ mod tests {
         fn a_cached_lookup_equals_a_scan(
             steps in prop::collection::vec((1_u64..3, 1_u64..3, 1_u64..4, any::<bool>()), 1..200),
         ) {
-            let (mut index, mut store) = (IdIndex::default(), MemoryStore::default());
+            let mut index = IdIndex::default();
+            let mut store = MemoryStore::default();
             for (queue_id, hash, sequence, is_lookup) in steps {
                 let stored = scan_rows(&store, &queue(queue_id), hash, 0, CONFLICTS_MAX).unwrap();
                 if is_lookup {
@@ -159,7 +160,8 @@ mod tests {
 
     #[test]
     fn the_cache_is_bounded() {
-        let (mut index, store) = (IdIndex::default(), MemoryStore::default());
+        let mut index = IdIndex::default();
+        let store = MemoryStore::default();
         for hash in 1..=2 * CACHED_MAX as u64 {
             index.oldest(&store, &queue(1), hash).unwrap();
             assert!(index.cache.len() <= CACHED_MAX);

@@ -129,7 +129,8 @@ pub fn with_body(
 
 /// Returns the lowest sequence number in `sequences` of a queue's stored messages.
 pub fn first_in(store: &impl StoreRead, queue: u64, sequences: Range<u64>) -> StoreResult<Option<u64>> {
-    let (from, until) = (key::message(queue, sequences.start), key::message(queue, sequences.end));
+    let from = key::message(queue, sequences.start);
+    let until = key::message(queue, sequences.end);
     let mut rows = store.scan(Table::Messages, &from, &until, 1)?;
     rows.extend(store.scan(Table::Places, &from, &until, 1)?);
     Ok(rows.iter().filter_map(|(row_key, _)| key::parse_message(row_key)).map(|(_, sequence)| sequence).min())

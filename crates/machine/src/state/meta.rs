@@ -121,7 +121,8 @@ impl Meta {
 
     /// Replaces the limits, and renews the allowance for routing.
     pub fn set_storage_limits(&mut self, limits: StorageLimits) {
-        (self.0.storage_limits, self.0.critical_copy_bytes) = (Some(limits), 0);
+        self.0.storage_limits = Some(limits);
+        self.0.critical_copy_bytes = 0;
     }
 
     /// Records that routing has copied `bytes`.

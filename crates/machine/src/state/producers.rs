@@ -64,7 +64,8 @@ impl Producers {
         // A durable producer must notice that a restore lost its requests, so that it can send them again.
         let is_durable = || !producer.position.is_empty() || self.positions.get(&producer.producer_id).is_some();
         let known = row.unwrap_or_default();
-        let (last, got) = (known.last_sequence, producer.sequence);
+        let last = known.last_sequence;
+        let got = producer.sequence;
         let refusal = if got <= last {
             return replay(store, producer, known.oldest_retained(), is_other_kind).map(Sequenced::Answered);
         } else if known.has_ended {
@@ -161,7 +162,8 @@ fn replay(
     oldest: u64,
     is_other_kind: fn(&Reply) -> bool,
 ) -> StoreResult<Reply> {
-    let (producer_id, sequence) = (split_producer_id(&producer.producer_id).1.to_owned(), producer.sequence);
+    let producer_id = split_producer_id(&producer.producer_id).1.to_owned();
+    let sequence = producer.sequence;
     let row_key = key::outcome(&producer.producer_id, sequence);
     let Some(row) = store.get_record::<OutcomeRecord>(Table::Outcomes, &row_key)? else {
         return Ok(Reply::Refused(Refusal::SequenceTooOld { producer_id, oldest, got: sequence }));

@@ -355,7 +355,8 @@ impl Queue {
 
     pub(super) fn apply_policies(&mut self, policies: Option<AppliedPolicies>, settings: QueueSettings) {
         self.ready.configure(&settings);
-        (self.policies, self.settings) = (policies.map(Box::new), settings);
+        self.policies = policies.map(Box::new);
+        self.settings = settings;
     }
 
     #[inline]
@@ -575,7 +576,8 @@ impl Queue {
 
     /// Estimates the number of ready messages that additional consumers could start now.
     pub fn deliverable(&self, clock: &Clock) -> u64 {
-        let (ready, leased) = (self.ready.count(), self.leases.count());
+        let ready = self.ready.count();
+        let leased = self.leases.count();
         let tokens = match self.settings.rate_limit.map(|it| self.throttle.bucket.available(it, clock.elapsed_ms())) {
             None => u64::MAX,
             Some(0) => 0,
@@ -720,7 +722,8 @@ impl Queue {
     pub fn set_idle_timer(&mut self, store: &mut impl Store, timers: &mut Timers, at_ms: u64) {
         let timer = Timer { at_ms, kind: TimerKind::IdleQueue, queue: self.id, sequence: 0 };
         timers.cancel(store, Timer { at_ms: self.idle_timer_ms, ..timer }, self.idle_in_windows);
-        (self.idle_timer_ms, self.idle_in_windows) = (at_ms, at_ms != 0 && timers.has_window_table());
+        self.idle_timer_ms = at_ms;
+        self.idle_in_windows = at_ms != 0 && timers.has_window_table();
         if at_ms != 0 {
             timers.put_window(store, timer, Bytes::new().into());
         }
@@ -736,7 +739,8 @@ impl Queue {
 
     /// Records that the idle timer has fired. Returns the time at which a message last entered or left the queue.
     pub fn on_idle_timer_fired(&mut self) -> u64 {
-        (self.idle_timer_ms, self.idle_in_windows) = (0, false);
+        self.idle_timer_ms = 0;
+        self.idle_in_windows = false;
         self.last_activity_ms
     }
 

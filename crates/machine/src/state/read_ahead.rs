@@ -34,8 +34,8 @@ impl ReadAhead {
         now_ms: u64,
     ) -> StoreResult<Option<Arc<MessageRecord>>> {
         if ticket.key_due_ms != 0 && !ticket.moved {
-            let (window, wanted) =
-                (self.0.entry(queue).or_default(), RecordKey { queue, due_ms: ticket.key_due_ms, sequence }.encode());
+            let window = self.0.entry(queue).or_default();
+            let wanted = RecordKey { queue, due_ms: ticket.key_due_ms, sequence }.encode();
             window.streak += 1;
             if window.rows.len() == 0 && window.streak > LOOKUPS {
                 let until = RecordKey { queue, due_ms: now_ms.saturating_add(1), sequence: 0 }.encode();

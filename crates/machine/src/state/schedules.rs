@@ -125,7 +125,9 @@ impl Schedules {
     /// Marks a schedule as waiting to fire. Called when the schedule's timer expires.
     pub fn defer(&mut self, store: &mut impl Store, id: u64, since_ms: u64) {
         let row = &mut self.modify(id).row;
-        (row.timer_ms, row.timer_in_windows, row.pending_since_ms) = (0, false, since_ms);
+        row.timer_ms = 0;
+        row.timer_in_windows = false;
+        row.pending_since_ms = since_ms;
         self.index_pending(id);
         self[id].write(store);
     }
@@ -134,7 +136,9 @@ impl Schedules {
     pub fn activate(&mut self, clock: &Clock, id: u64) -> &mut Schedule {
         self.unindex_pending(id);
         let schedule = self.modify(id);
-        (schedule.row.timer_ms, schedule.row.timer_in_windows, schedule.row.pending_since_ms) = (0, false, 0);
+        schedule.row.timer_ms = 0;
+        schedule.row.timer_in_windows = false;
+        schedule.row.pending_since_ms = 0;
         schedule.apply_rewind(clock);
         schedule
     }
@@ -150,7 +154,8 @@ impl Schedules {
 
     /// Adds a schedule to all indexes and counts it against its owner's quota.
     pub(super) fn link(&mut self, quotas: &mut UserQuotas, schedule: Schedule) {
-        let (id, owner) = (schedule.id, quotas.account(&schedule.row.owner));
+        let id = schedule.id;
+        let owner = quotas.account(&schedule.row.owner);
         quotas.add(&owner, Resource::Schedules, 1);
         quotas.add(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
         self.by_name.insert(schedule.row.name.clone(), id);
@@ -210,7 +215,8 @@ impl<S: Store> ScheduleHandler<'_, S> {
     pub fn put(&mut self, id: u64, command: DeclareSchedule) -> Option<u64> {
         let DeclareSchedule { schedule: name, definition, owner, owner_id, .. } = command;
         let now_ms = self.clock.now_ms();
-        let (mut after_ms, mut skipped_ms) = (now_ms, None);
+        let mut after_ms = now_ms;
+        let mut skipped_ms = None;
         let row = match self.schedules.unlink(self.quotas, id) {
             Some(mut before) => {
                 // If the clock was set back, recompute the next due time first. Otherwise, an outdated due time would
@@ -268,7 +274,8 @@ impl<S: Store> ScheduleHandler<'_, S> {
     /// Like [`Self::plan`], but takes the next due time instead of computing it.
     pub fn set_next_due(&mut self, id: u64, due_ms: Option<u64>) {
         let schedule = self.schedules.modify(id);
-        (schedule.row.planned_in, schedule.row.next_due_ms) = (self.clock.epoch(), due_ms.unwrap_or(0));
+        schedule.row.planned_in = self.clock.epoch();
+        schedule.row.next_due_ms = due_ms.unwrap_or(0);
         schedule.row.backoff_ms = 0;
         if schedule.has_reached_limit() {
             // Set no retention timer. If the schedule were deleted, the next unchanged declaration would restart it.
@@ -312,7 +319,8 @@ impl<S: Store> ScheduleHandler<'_, S> {
         self.replan(id);
         let schedule = self.schedules.modify(id);
         let from_ms = schedule.switch_zones(self.zones, self.clock.now_ms())?;
-        let (before_ms, after_ms) = (schedule.row.next_due_ms, schedule.next_after(from_ms).unwrap_or(0));
+        let before_ms = schedule.row.next_due_ms;
+        let after_ms = schedule.next_after(from_ms).unwrap_or(0);
         if after_ms == before_ms {
             return None;
         }
@@ -326,7 +334,8 @@ impl<S: Store> ScheduleHandler<'_, S> {
         self.schedules.unindex_pending(id);
         let row = &mut self.schedules.modify(id).row;
         self.timers.cancel(self.store, schedule_timer(id, row.timer_ms), row.timer_in_windows);
-        (row.timer_ms, row.pending_since_ms) = (at_ms, 0);
+        row.timer_ms = at_ms;
+        row.pending_since_ms = 0;
         row.timer_in_windows = is_window && self.timers.has_window_table();
         if is_window {
             self.timers.put_window(self.store, schedule_timer(id, at_ms), Bytes::new().into());

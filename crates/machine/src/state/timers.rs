@@ -106,8 +106,10 @@ impl Timers {
         meta.timer_floor = self.main.floor.clone();
         if let Some(windows) = &self.windows {
             let time = meta.time.get_or_insert_default();
-            (time.window_floor, time.fired_below) = (windows.floor.clone(), self.fired_below.clone());
-            (time.migrate_from, time.migrate_until_ms) = (self.migrate_from.clone(), self.migrate_until_ms);
+            time.window_floor = windows.floor.clone();
+            time.fired_below = self.fired_below.clone();
+            time.migrate_from = self.migrate_from.clone();
+            time.migrate_until_ms = self.migrate_until_ms;
         }
     }
 
@@ -220,7 +222,8 @@ impl Timers {
         from: &[u8],
         limit: usize,
     ) -> StoreResult<Vec<TimerRow>> {
-        let (to, mut rows) = (key::timers_from(clock.elapsed_ms().saturating_add(1)), Vec::<TimerRow>::new());
+        let to = key::timers_from(clock.elapsed_ms().saturating_add(1));
+        let mut rows = Vec::<TimerRow>::new();
         for table in std::iter::once(&self.main).chain(&self.windows) {
             let from = std::cmp::max(from, &table.floor[..]);
             if *from < to[..] {

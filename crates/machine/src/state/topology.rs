@@ -114,7 +114,8 @@ impl Topology {
 
     /// Adds an exchange to the in-memory indexes and counts it against its owner's quota. Does not write to the store.
     pub fn add_exchange(&mut self, quotas: &mut UserQuotas, id: u64, record: ExchangeRecord) {
-        let (owner, router) = (quotas.account(&record.declaration.owner), Router::new(&record.declaration));
+        let owner = quotas.account(&record.declaration.owner);
+        let router = Router::new(&record.declaration);
         quotas.add(&owner, Resource::Exchanges, 1);
         self.revision += 1;
         self.names.insert(record.declaration.exchange.clone(), id);
@@ -129,7 +130,8 @@ impl Topology {
         if record.policy != policy || record.policy_alternate != alternate {
             self.revision += 1;
             self.alternates.remove(&(record.alternate().to_owned(), id));
-            (record.policy, record.policy_alternate) = (policy, alternate);
+            record.policy = policy;
+            record.policy_alternate = alternate;
             self.alternates.insert((record.alternate().to_owned(), id));
             store.put_record(Table::Exchanges, &key::id(id), &*record);
         }
@@ -419,7 +421,8 @@ impl Topology {
 
 /// Returns `first` and everything that repeated calls of `next` lead to.
 fn reachable<T: Copy + Ord, I: Iterator<Item = T>>(first: T, mut next: impl FnMut(T) -> I) -> BTreeSet<T> {
-    let (mut seen, mut to_visit) = (BTreeSet::from([first]), vec![first]);
+    let mut seen = BTreeSet::from([first]);
+    let mut to_visit = vec![first];
     while let Some(from) = to_visit.pop() {
         to_visit.extend(next(from).filter(|to| seen.insert(*to)));
     }

@@ -133,7 +133,8 @@ impl UserQuotas {
         }
         let has = self.count(owner, resource);
         if !owner.name.is_empty() && has + more > left {
-            let (user, resource) = (owner.name.to_string(), resource.name());
+            let user = owner.name.to_string();
+            let resource = resource.name();
             return Err(Refusal::UserQuotaExceeded { user, good: resource, has, left });
         }
         Ok(())

@@ -373,7 +373,8 @@ mod tests {
         ) {
             let position = |(_, due_at_ms, sequence)| Position { due_at_ms, sequence };
             let order = b.0.cmp(&a.0).then(position(a).cmp(&position(b)));
-            let (left, right) = (ready(queue, a.0, position(a)), ready(queue, b.0, position(b)));
+            let left = ready(queue, a.0, position(a));
+            let right = ready(queue, b.0, position(b));
             prop_assert_eq!(left.cmp(&right), order);
             prop_assert_eq!(parse_position(&left), Some(position(a)));
         }
@@ -401,7 +402,8 @@ mod tests {
         ) {
             let position = |(_, _, due_at_ms, sequence)| Position { due_at_ms, sequence };
             let order = a.0.cmp(&b.0).then(b.1.cmp(&a.1)).then(position(a).cmp(&position(b)));
-            let (left, right) = (member(queue, a.0, a.1, position(a)), member(queue, b.0, b.1, position(b)));
+            let left = member(queue, a.0, a.1, position(a));
+            let right = member(queue, b.0, b.1, position(b));
             prop_assert_eq!(left.cmp(&right), order);
             prop_assert_eq!(parse_position(&left), Some(position(a)));
         }

@@ -54,9 +54,11 @@ impl Deref for RowKey {
 impl Ord for RowKey {
     #[inline]
     fn cmp(&self, other: &RowKey) -> Ordering {
-        let (one, two) = (self.head.as_chunks().0, other.head.as_chunks().0);
+        let one = self.head.as_chunks().0;
+        let two = other.head.as_chunks().0;
         for place in 0..one.len() {
-            let (one, two) = (u64::from_be_bytes(one[place]), u64::from_be_bytes(two[place]));
+            let one = u64::from_be_bytes(one[place]);
+            let two = u64::from_be_bytes(two[place]);
             if one != two {
                 return if one < two { Ordering::Less } else { Ordering::Greater };
             }
@@ -107,7 +109,8 @@ mod tests {
     proptest! {
         #[test]
         fn keys_sort_in_byte_order(one in key(), two in key()) {
-            let (one_key, two_key) = (RowKey::from(&one[..]), RowKey::from(&two[..]));
+            let one_key = RowKey::from(&one[..]);
+            let two_key = RowKey::from(&two[..]);
             prop_assert_eq!(&one_key[..], &one[..]);
             prop_assert_eq!(one_key.cmp(&two_key), one.cmp(&two));
             prop_assert_eq!(one_key == two_key, one == two);

@@ -93,7 +93,8 @@ impl<K: Ord, V> SortedMap<K, V> {
             next.extend(self.lists[list].drain(LIST_MAX / 2..));
             self.lists.insert(list + 1, next);
             if index > LIST_MAX / 2 {
-                (list, index) = (list + 1, index - LIST_MAX / 2);
+                list += 1;
+                index -= LIST_MAX / 2;
             }
         }
         let entries = &mut self.lists[list];
@@ -260,7 +261,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_behaves_like_a_btree_map(steps in prop::collection::vec(step(), 1..300)) {
-            let (mut map, mut model) = (SortedMap::default(), BTreeMap::new());
+            let mut map = SortedMap::default();
+            let mut model = BTreeMap::new();
             for (value, step) in steps.into_iter().enumerate() {
                 match step {
                     Step::Append(count) => for _ in 0..count {

@@ -65,7 +65,8 @@ fn an_external_user_gets_no_other_way_to_log_in() {
     let mut node = node();
     sync(&mut node, login("1", "ada", true, &[]));
     assert_eq!(node.machine.user("ada").unwrap().auth_methods, Some(AuthMethods::default()));
-    let (when, password_hash) = (PutUserWhen::Existing.into(), Some("hash".into()));
+    let when = PutUserWhen::Existing.into();
+    let password_hash = Some("hash".into());
     let put = Command::PutUser(PutUser { user: "ada".into(), when, password_hash, ..PutUser::default() });
     assert_eq!(node.run(put), Reply::Refused(Refusal::UserIsExternal { user: "ada".into() }));
 }

@@ -144,7 +144,9 @@ impl Reference {
         known.leaving = [known.nodes.clone(), known.leaving.clone()].concat();
         known.leaving.retain(|node| !nodes.contains(node));
         known.joining = nodes.iter().copied().filter(|node| !steady.contains(node)).collect();
-        (known.nodes, known.epoch, known.placed_at_ms) = (nodes, epoch + 1, now_ms);
+        known.nodes = nodes;
+        known.epoch = epoch + 1;
+        known.placed_at_ms = now_ms;
         self.steady.insert(group_id, steady);
         Ok(())
     }

@@ -71,7 +71,8 @@ proptest! {
     #[test]
     fn versions_and_updates_merge_into_valid_settings_across_restores(is_amqp in any::<bool>(), steps in steps()) {
         let mut declared = QueueSettings { amqp: is_amqp.then(Default::default), ..attempts(0) };
-        let (mut node, mut version) = (Replicas::new(), 0);
+        let mut node = Replicas::new();
+        let mut version = 0;
         node.run(declare(0, declared.clone()));
         let mut backup = node.store.clone();
         for (command, recovery) in steps {
@@ -83,7 +84,8 @@ proptest! {
                 Command::DeclareQueue(new) if new.version > version => {
                     check_merge([&declared, &new.settings, &before, &after])?;
                     prop_assert_eq!(node.run(command.clone()), UNCHANGED);
-                    (version, declared) = (new.version, new.settings.clone());
+                    version = new.version;
+                    declared = new.settings.clone();
                 }
                 Command::DeclareQueue(new) => {
                     let is_superseded = matches!(reply, Reply::QueueSuperseded { .. });

@@ -42,7 +42,8 @@ fn commands() -> Vec<Command> {
             Binding { exchange: exchange.into(), destination: "wait".into(), declared_with, ..Default::default() };
         let mut delayed =
             PublishMessage { exchange: exchange.into(), delay_ms: 500, ttl_ms: 100, priority: 5, ..message("retry") };
-        (delayed.from_x_delay, delayed.zero_ttl) = (true, true);
+        delayed.from_x_delay = true;
+        delayed.zero_ttl = true;
         delayed.content.properties = vec![0, 0];
         delayed.content.headers.insert("x-delay".into(), "500".into());
         let producer = Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });

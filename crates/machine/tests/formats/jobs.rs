@@ -27,7 +27,8 @@ fn declare(settings: QueueSettings) -> Command {
 }
 
 fn attach(supports_demand: bool) -> Command {
-    let (queue, consumer_id) = (orders(), "ann".into());
+    let queue = orders();
+    let consumer_id = "ann".into();
     Command::Attach(Attach { queue, consumer_id, credit: 10, attachment: 7, supports_demand, ..Default::default() })
 }
 
@@ -52,7 +53,8 @@ fn revoke(id: &str) -> Command {
 }
 
 fn snooze(sequence: u64) -> Command {
-    let (leases, error) = (vec![Lease { sequence, token: sequence }], "busy".into());
+    let leases = vec![Lease { sequence, token: sequence }];
+    let error = "busy".into();
     Command::Nack(Nack {
         queue: orders(),
         leases,

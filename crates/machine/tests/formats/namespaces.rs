@@ -14,7 +14,8 @@ fn log() -> Vec<(u64, Vec<Command>)> {
         client_address: format!("node-{node_id}:7400"),
     };
     let create = |name: &str| {
-        let (zones, bootstrap_nodes) = (vec!["east".into(), "west".into()], [2, 1, 3].map(bootstrap_node).into());
+        let zones = vec!["east".into(), "west".into()];
+        let bootstrap_nodes = [2, 1, 3].map(bootstrap_node).into();
         Command::CreateNamespace(CreateNamespace {
             name: name.into(),
             replicas: 3,
@@ -27,7 +28,9 @@ fn log() -> Vec<(u64, Vec<Command>)> {
     };
     let permit = |namespace: &str, when: PutUserWhen| {
         let permission = Some(Permission { read: "orders".into(), ..Permission::default() });
-        let (user, namespace, when) = ("ann".into(), namespace.into(), when.into());
+        let user = "ann".into();
+        let namespace = namespace.into();
+        let when = when.into();
         Command::PutUser(PutUser { user, when, permission, namespace, ..PutUser::default() })
     };
     let update = UpdateNamespace {
@@ -57,7 +60,8 @@ fn log() -> Vec<(u64, Vec<Command>)> {
 fn namespaces_match_the_recorded_files() {
     check_log("namespaces", log());
     let machine = Machine::open(&golden::rows("namespaces")).unwrap();
-    let (catalog, shop) = (machine.catalog(), machine.catalog().get("shop").unwrap());
+    let catalog = machine.catalog();
+    let shop = machine.catalog().get("shop").unwrap();
     assert_eq!((&shop.nodes[..], &shop.joining[..], &shop.leaving[..]), (&[2, 5, 4][..], &[5][..], &[1][..]));
     assert_eq!((shop.epoch, shop.replicas, shop.quotas.messages), (2, 5, 2000));
     assert!(catalog.is_deleted(3) && catalog.is_draining(1));

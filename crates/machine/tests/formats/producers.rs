@@ -142,7 +142,8 @@ fn the_compact_encoding_matches_the_recorded_files() {
     // Two request digests are compared only if they were computed by the same version of the algorithm.
     let mut by_another_rule = again[0].clone();
     if let Command::Publish(Publish { producer: Some(producer), .. }) = &mut by_another_rule {
-        (producer.digest, producer.digest_rule) = (7, 0);
+        producer.digest = 7;
+        producer.digest_rule = 0;
     }
     let mut other = again[0].clone();
     if let Command::Publish(publish) = &mut other {
@@ -167,7 +168,9 @@ fn an_ended_producer_matches_the_recorded_files() {
 #[test]
 fn a_durable_producer_matches_the_recorded_files() {
     let store_position = |id: &str, sequence, previous: &'static str, position: &'static str| {
-        let (producer_id, position, previous_position) = (id.into(), position.into(), previous.into());
+        let producer_id = id.into();
+        let position = position.into();
+        let previous_position = previous.into();
         let producer = ProducerSequence { producer_id, sequence, position, previous_position, ..Default::default() };
         let publish = Publish { messages: Vec::new(), producer: Some(producer) };
         Command::Transact(Transact { acks: Vec::new(), publish }).with_digest()

@@ -41,7 +41,8 @@ fn declarations() -> Vec<Command> {
     let queue = |queue: &str, settings| DeclareQueue { queue: queue.into(), settings, ..Default::default() };
     let plain = QueueSettings { lease_timeout_ms: 30_000, ..QueueSettings::default() };
     let exchange = |exchange: &str, kind: ExchangeKind, alternate: &str| {
-        let (exchange, alternate) = (exchange.into(), alternate.into());
+        let exchange = exchange.into();
+        let alternate = alternate.into();
         Command::DeclareExchange(DeclareExchange { exchange, kind: kind.into(), alternate, ..Default::default() })
     };
     let bind = |exchange: &str, destination: &str, routing_key: &str, kind: DestinationKind| Binding {
@@ -149,7 +150,8 @@ fn routing_log() -> Vec<(u64, Vec<Command>)> {
     };
     let receive = Receive { queue: orders(), messages_max: 2, lease_timeout_ms: 0, bytes_max: 0 };
     // These are the leases on the routed message and on the first message of the ordering group.
-    let (routed, first) = (Lease { sequence: 1, token: 2 }, Lease { sequence: 3, token: 3 });
+    let routed = Lease { sequence: 1, token: 2 };
+    let first = Lease { sequence: 3, token: 3 };
     let transact = Transact {
         acks: vec![Ack { queue: orders(), leases: vec![first] }],
         publish: Publish { messages: vec![message("answer")], producer: producer(2) },
@@ -270,8 +272,8 @@ fn delayed_exchange_log() -> Vec<(u64, Vec<Command>)> {
     };
     let later = DeclareExchange { routes_when_due: true, declared_with: "durable=false".into(), ..exchange("later") };
     let inner = DeclareExchange { internal: true, ..exchange("inner") };
-    let (headers, header_types) =
-        ([("size".to_owned(), "5".to_owned())], [("size".to_owned(), HeaderType::Integer.into())]);
+    let headers = [("size".to_owned(), "5".to_owned())];
+    let header_types = [("size".to_owned(), HeaderType::Integer.into())];
     let binding = Binding {
         exchange: "later".into(),
         destination: orders(),

@@ -18,7 +18,8 @@ fn store_of_format(format: u32) -> MemoryStore {
 
 #[track_caller]
 fn assert_unsupported<T>(result: Result<T, StoreError>, found: u32) {
-    let (error, expected) = (result.err(), UnsupportedFormat { found, supported: COMMAND_FORMAT });
+    let error = result.err();
+    let expected = UnsupportedFormat { found, supported: COMMAND_FORMAT };
     assert!(matches!(error, Some(StoreError::Unsupported(refused)) if refused == expected), "{error:?}");
 }
 

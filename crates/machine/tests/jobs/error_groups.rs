@@ -42,7 +42,8 @@ fn a_group_selects_exactly_the_messages_that_it_counts() {
         assert_eq!(scan(&node, true).into_groups().is_empty(), reject);
 
         let filter = Filter { error_group: Some(groups[0].latest.error_group), ..Filter::default() };
-        let (queue, mutation) = (groups[0].queue.clone(), Some(Mutation::Recall(Recall {})));
+        let queue = groups[0].queue.clone();
+        let mutation = Some(Mutation::Recall(Recall {}));
         let mut recall = MutateMatching { queue, filter, mutation, ..Default::default() };
         while let Reply::MutatedMatching { next: Some(next), .. } = node.apply(Command::MutateMatching(recall.clone()))
         {

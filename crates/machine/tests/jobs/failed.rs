@@ -50,8 +50,8 @@ fn a_failed_message_is_kept_without_blocking_its_group_or_filling_its_queue() {
 
 #[test]
 fn the_history_says_what_became_of_a_failure() {
-    let (amqp, failed) =
-        (Some(AmqpSettings::default()), |discard| Some(FailedSettings { discard, ..Default::default() }));
+    let amqp = Some(AmqpSettings::default());
+    let failed = |discard| Some(FailedSettings { discard, ..Default::default() });
     let missing = || Some(DeadLetter { exchange: "missing".into(), routing_key: None });
     for (amqp, failed, dead_letter, expected) in [
         (None, None, None, Disposition::Failed),

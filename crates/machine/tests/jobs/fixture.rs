@@ -34,7 +34,9 @@ pub struct Node {
 impl Node {
     pub fn new(settings: QueueSettings) -> Node {
         let store = MemoryStore::default();
-        let (machine, runs, effects) = (Machine::open(&store).unwrap(), Vec::new(), Vec::new());
+        let machine = Machine::open(&store).unwrap();
+        let runs = Vec::new();
+        let effects = Vec::new();
         let mut node = Node { machine, store, runs, effects, ticks: 0, lateness_ms: 0, acks_at_once: false };
         node.apply(Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, ..Default::default() }));
         node
@@ -75,7 +77,8 @@ impl Node {
 
     fn apply_at(&mut self, at_ms: u64, command: Command) -> Reply {
         let mut applied = self.machine.apply(&mut self.store, at_ms, vec![command]).unwrap();
-        let (reply, first) = (applied.replies.remove(0), self.runs.len());
+        let reply = applied.replies.remove(0);
+        let first = self.runs.len();
         match &reply {
             Reply::Refused(refusal) => panic!("{refusal}"),
             Reply::Received { deliveries, .. } => deliveries.iter().for_each(|delivery| self.record(delivery)),
@@ -96,7 +99,8 @@ impl Node {
 
     fn record(&mut self, &Delivery { queue, sequence, token, delivery_count, .. }: &Delivery) {
         let message = read_message(&self.store, queue, sequence).unwrap().unwrap();
-        let (at_ms, body) = (self.machine.now_ms(), String::from_utf8(message.content.body.to_vec()).unwrap());
+        let at_ms = self.machine.now_ms();
+        let body = String::from_utf8(message.content.body.to_vec()).unwrap();
         self.runs.push(Run { at_ms, body, lease: Lease { sequence, token }, attempt: delivery_count + 1 });
     }
 
@@ -214,7 +218,9 @@ impl Node {
     }
 
     pub fn mutate_in(&mut self, queue: &str, id: &str, mutation: Mutation, revoke: bool) -> Vec<MutationOutcome> {
-        let (queue, message_id, mutation) = (queue.into(), id.into(), Some(mutation));
+        let queue = queue.into();
+        let message_id = id.into();
+        let mutation = Some(mutation);
         let reply =
             self.apply(Command::MutateById(MutateById { queue, message_id, mutation, revoke, ..Default::default() }));
         let Reply::Mutated { outcomes, .. } = reply else { panic!("{reply:?}") };

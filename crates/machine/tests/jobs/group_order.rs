@@ -52,7 +52,8 @@ fn a_replacement_keeps_its_turn() {
 #[test]
 fn a_full_queue_evicts_the_oldest_message_even_if_its_group_is_blocked() {
     for amqp in [None, Some(AmqpSettings::default())] {
-        let (group_rate_limit, overflow) = (rate(1, HOUR_MS).rate_limit, Overflow::DropHead.into());
+        let group_rate_limit = rate(1, HOUR_MS).rate_limit;
+        let overflow = Overflow::DropHead.into();
         let mut node =
             Node::new(QueueSettings { messages_max: 3, overflow, group_rate_limit, amqp, ..Default::default() });
         node.publish([member("a0")]);

@@ -9,7 +9,8 @@ use crate::jobs::replace::with_delayed_exchange;
 /// Returns the predicted messages and bytes of a transaction, after checking that applying it adds no more.
 fn growth(node: &mut Node, leases: &[Lease], messages: &[PublishMessage]) -> (u64, u64) {
     let acks = vec![Ack { queue: QUEUE.into(), leases: leases.to_vec() }];
-    let (before, growth) = (node.machine.usage(), node.machine.growth(&node.store, &acks, messages).unwrap());
+    let before = node.machine.usage();
+    let growth = node.machine.growth(&node.store, &acks, messages).unwrap();
     let command =
         Command::Transact(Transact { acks, publish: Publish { messages: messages.to_vec(), producer: None } });
     node.machine.apply(&mut node.store, node.machine.now_ms(), vec![command]).unwrap();
@@ -69,7 +70,9 @@ fn a_successor_is_an_additional_message() {
 fn every_copy_counts_even_if_it_is_made_later() {
     let mut node = with_delayed_exchange();
     node.apply(Command::DeclareQueue(DeclareQueue { queue: "other".into(), ..Default::default() }));
-    let (exchange, destination, routing_key) = ("later".into(), "other".into(), QUEUE.into());
+    let exchange = "later".into();
+    let destination = "other".into();
+    let routing_key = QUEUE.into();
     node.apply(Command::Bind(Binding { exchange, destination, routing_key, ..Default::default() }));
     let routed = |key: &str, delay_ms| {
         [PublishMessage { exchange: "later".into(), routing_key: key.into(), ..replacing("abc", delay_ms) }]

@@ -12,7 +12,9 @@ pub const HOLDING: &str = "later@delayed";
 pub fn delayed(kind: ExchangeKind, queues: &[&str]) -> Node {
     let mut node = Node::plain();
     node.apply(Command::DeclareQueue(DeclareQueue { queue: "other".into(), ..Default::default() }));
-    let (exchange, alternate, kind) = ("later".into(), "rest".into(), kind.into());
+    let exchange = "later".into();
+    let alternate = "rest".into();
+    let kind = kind.into();
     node.apply(Command::DeclareExchange(DeclareExchange {
         exchange,
         kind,
@@ -353,9 +355,11 @@ fn a_queue_shows_held_messages_in_due_order_among_its_own() {
     let mut node = delayed(ExchangeKind::Direct, &[QUEUE, "other"]);
     let own = PublishMessage { delay_ms: 200, ..named("b") };
     node.publish([later(named("c"), 300), own, astray(150), later(named("a"), 100), later(named("d"), 400)]);
-    let (mut next, mut bodies) = (Some(Bytes::new()), Vec::new());
+    let mut next = Some(Bytes::new());
+    let mut bodies = Vec::new();
     while let Some(cursor) = next {
-        let (state, filter) = (MessageState::Scheduled, Filter::default());
+        let state = MessageState::Scheduled;
+        let filter = Filter::default();
         let browse = Browse { queue: QUEUE.into(), state, filter, cursor, limit: 1, with_bodies: true };
         let page = node.machine.browse(&node.store, &browse).unwrap().unwrap();
         bodies.extend(page.messages.into_iter().map(|it| it.record.content.body));

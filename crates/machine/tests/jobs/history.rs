@@ -75,10 +75,13 @@ fn history_names_the_user_who_changed_a_message() {
     node.nack(0, Nack { reject: true, ..Nack::default() });
     node.publish(["recalled", "expired"].map(|id| PublishMessage { delay_ms: 50, ..named(id) }));
     let by_id = |id: &str, mutation| {
-        let (queue, message_id, mutation) = (QUEUE.into(), id.into(), Some(mutation));
+        let queue = QUEUE.into();
+        let message_id = id.into();
+        let mutation = Some(mutation);
         Command::MutateById(MutateById { queue, message_id, mutation, ..Default::default() })
     };
-    let (filter, mutation) = (Filter { scheduled: true, ..Default::default() }, Some(Mutation::Recall(Recall {})));
+    let filter = Filter { scheduled: true, ..Default::default() };
+    let mutation = Some(Mutation::Recall(Recall {}));
     let recall = MutateMatching { queue: QUEUE.into(), filter, mutation, ..Default::default() };
     let filter = Filter { failed: true, ..Default::default() };
     node.apply(crate::jobs::fixture::declare("other", QueueSettings::default()));

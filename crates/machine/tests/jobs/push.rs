@@ -455,7 +455,8 @@ fn a_hold_keeps_its_remaining_time_when_cluster_time_is_set_back() {
 
 #[test]
 fn push_queues_are_limited_per_user_and_per_namespace() {
-    let (mut node, settings) = (Node::plain(), pushing("u", None, false));
+    let mut node = Node::plain();
+    let settings = pushing("u", None, false);
     let create = |number: u32| {
         Command::DeclareQueue(DeclareQueue {
             queue: number.to_string(),

@@ -36,9 +36,11 @@ fn a_conflict_action_that_can_apply_in_no_queue_is_refused() {
 #[test]
 fn a_copy_loses_its_conflict_action_in_a_queue_that_the_permission_does_not_cover() {
     for delay_ms in [0, 10] {
-        let (mut node, own) = (with_delayed_exchange(), || "own".to_owned());
+        let mut node = with_delayed_exchange();
+        let own = || "own".to_owned();
         node.apply(Command::DeclareQueue(DeclareQueue { queue: own(), ..Default::default() }));
-        let (exchange, routing_key) = ("later".into(), QUEUE.into());
+        let exchange = "later".into();
+        let routing_key = QUEUE.into();
         node.apply(Command::Bind(Binding { exchange, destination: own(), routing_key, ..Default::default() }));
         node.publish([via_exchange(named("key"))]);
 
@@ -70,7 +72,9 @@ fn a_delayed_message_replaces_nothing_in_a_queue_that_is_bound_later_without_the
     let mut node = with_delayed_exchange();
     let held = PublishMessage { routing_key: "unbound".into(), ..via_exchange(replacing("A", 10)) };
     node.publish([named("key"), with_recall(HOLDING_QUEUE, held)]);
-    let (exchange, destination, routing_key) = ("later".into(), QUEUE.into(), "unbound".into());
+    let exchange = "later".into();
+    let destination = QUEUE.into();
+    let routing_key = "unbound".into();
     node.apply(Command::Bind(Binding { exchange, destination, routing_key, ..Default::default() }));
     node.reopen();
     node.run_until(10);

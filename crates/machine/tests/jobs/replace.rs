@@ -160,10 +160,12 @@ fn retained_dead_letters_do_not_hide_a_waiting_message() {
 
 pub fn with_delayed_exchange() -> Node {
     let mut node = Node::plain();
-    let (exchange, kind) = (|| "later".to_owned(), ExchangeKind::Direct.into());
+    let exchange = || "later".to_owned();
+    let kind = ExchangeKind::Direct.into();
     let declare = DeclareExchange { exchange: exchange(), kind, routes_when_due: true, ..Default::default() };
     node.apply(Command::DeclareExchange(declare));
-    let (destination, routing_key) = (QUEUE.into(), QUEUE.into());
+    let destination = QUEUE.into();
+    let routing_key = QUEUE.into();
     node.apply(Command::Bind(Binding { exchange: exchange(), destination, routing_key, ..Default::default() }));
     node
 }
@@ -183,7 +185,8 @@ fn a_transaction_that_acks_and_replaces_stays_within_the_length_limit() {
 
 #[test]
 fn a_transaction_that_replaces_trims_only_after_delivering() {
-    let (amqp, overflow) = (Some(AmqpSettings::default()), Overflow::DropHead.into());
+    let amqp = Some(AmqpSettings::default());
+    let overflow = Overflow::DropHead.into();
     let settings = QueueSettings { amqp, overflow, messages_max: 1, limits_ready: true, ..Default::default() };
     let mut node = Node::new(settings);
     node.attach(1, 1);

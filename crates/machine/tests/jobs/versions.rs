@@ -20,7 +20,8 @@ fn publish_and_reject(node: &mut Node, message: PublishMessage) {
 }
 
 fn make_due(node: &mut Node, sequence: u64) {
-    let (sequences, mutation) = (vec![sequence], Some(postpone(0)));
+    let sequences = vec![sequence];
+    let mutation = Some(postpone(0));
     node.apply(Command::Mutate(Mutate { queue: QUEUE.into(), sequences, mutation, ..Default::default() }));
 }
 
@@ -179,7 +180,9 @@ fn a_fan_out_that_reads_large_conflicts_continues_in_later_entries() {
     let large = "x".repeat(1 << 20);
     for queue in &queues {
         node.apply(Command::DeclareQueue(DeclareQueue { queue: queue.clone(), ..Default::default() }));
-        let (exchange, destination, routing_key) = ("later".into(), queue.clone(), QUEUE.into());
+        let exchange = "later".into();
+        let destination = queue.clone();
+        let routing_key = QUEUE.into();
         node.apply(Command::Bind(Binding { exchange, destination, routing_key, ..Default::default() }));
         // With a conflict action, the record would not be read.
         node.publish([PublishMessage { routing_key: queue.clone(), on_conflict: None, ..replacing(&large, 0) }]);

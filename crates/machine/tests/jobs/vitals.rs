@@ -32,7 +32,8 @@ fn the_obstacle_follows_the_consumers() {
 
 #[test]
 fn a_reached_limit_is_the_obstacle() {
-    let (limit, plain) = (rate(1, HOUR_MS).rate_limit.unwrap(), QueueSettings::default);
+    let limit = rate(1, HOUR_MS).rate_limit.unwrap();
+    let plain = QueueSettings::default;
     let of_group = |obstacle| Obstacle::Group("A".into(), obstacle);
     for (settings, message, expected) in [
         (QueueSettings { concurrency_max: 1, ..plain() }, job("a"), Obstacle::ConcurrencyLimit(1)),

@@ -43,7 +43,8 @@ fn mutate(fixture: &mut Fixture, sequence: u64, mutation: Mutation) {
 /// restarts before every tick must do exactly the same.
 fn release_with_restarts(fixture: &mut Fixture) -> Vec<(u64, u64)> {
     const NOW_MS: u64 = 1000;
-    let (mut released, mut follower) = (Vec::new(), fixture.store.clone());
+    let mut released = Vec::new();
+    let mut follower = fixture.store.clone();
     let tick = || vec![Command::Release(Release { limit: 100 })];
     while fixture.machine.next_wake_ms().is_some_and(|wake_ms| wake_ms <= NOW_MS) {
         let applied = fixture.machine.apply(&mut fixture.store, NOW_MS, tick()).unwrap();

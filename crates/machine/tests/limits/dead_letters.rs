@@ -10,7 +10,8 @@ fn dead_letters_to(queue: &str) -> QueueSettings {
 }
 
 fn drop_head(messages_max: u64, target: &str) -> QueueSettings {
-    let (amqp, overflow) = (Some(AmqpSettings::default()), Overflow::DropHead.into());
+    let amqp = Some(AmqpSettings::default());
+    let overflow = Overflow::DropHead.into();
     QueueSettings { amqp, overflow, messages_max, limits_ready: true, ..dead_letters_to(target) }
 }
 
@@ -75,7 +76,8 @@ fn retained_dead_letters_are_retried_in_batches() {
 fn queues_that_dead_letter_to_each_other_make_a_bounded_number_of_copies() {
     let zero_length = Some(AmqpSettings { zero_length: true, ..AmqpSettings::default() });
     for (amqp, message_ttl_ms) in [(zero_length, 0), (None, 1)] {
-        let (mut fixture, exchange) = (Fixture::new(), String::from("all"));
+        let mut fixture = Fixture::new();
+        let exchange = String::from("all");
         let kind = ExchangeKind::Fanout.into();
         fixture.run(Command::DeclareExchange(DeclareExchange {
             exchange: exchange.clone(),

@@ -24,7 +24,9 @@ impl Fixture {
     }
 
     pub fn exchange(&mut self, exchange: &str, kind: ExchangeKind) {
-        let (exchange, kind, alternate) = (exchange.into(), kind.into(), String::new());
+        let exchange = exchange.into();
+        let kind = kind.into();
+        let alternate = String::new();
         self.run(Command::DeclareExchange(DeclareExchange { exchange, kind, alternate, ..Default::default() }));
     }
 

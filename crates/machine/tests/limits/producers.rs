@@ -6,7 +6,8 @@ use dwell_machine::*;
 use crate::limits::fixture::Fixture;
 
 fn request(id: impl ToString, sequence: u64, position: &'static str) -> Command {
-    let (producer_id, position) = (id.to_string(), position.into());
+    let producer_id = id.to_string();
+    let position = position.into();
     let producer = Some(ProducerSequence { producer_id, sequence, position, ..Default::default() });
     Command::Transact(Transact { acks: Vec::new(), publish: Publish { messages: Vec::new(), producer } })
 }

@@ -25,7 +25,8 @@ fn a_message_reaches_the_queues_behind_hundreds_of_exchanges() {
 #[test]
 fn a_stored_message_that_exceeds_a_routing_limit_is_retained_until_it_fits() {
     let mut fixture = Fixture::new();
-    let (exchange, kind) = ("later".to_owned(), ExchangeKind::Fanout.into());
+    let exchange = "later".to_owned();
+    let kind = ExchangeKind::Fanout.into();
     let dead_letter = Some(DeadLetter { exchange: exchange.clone(), routing_key: None });
     let mut expiring = QueueSettings { dead_letter, message_ttl_ms: 1, ..Default::default() };
     expiring.set_dead_letter_strategy(DeadLetterStrategy::AtMostOnce);

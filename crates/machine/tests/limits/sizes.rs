@@ -58,7 +58,9 @@ fn a_dead_letter_with_large_headers_fans_out_in_batches_without_duplicates() {
     assert_eq!(copies(&fixture), [1; QUEUES]);
     let totals = fixture.machine.queue("q").unwrap().totals;
     assert_eq!((totals.dead_lettered, totals.dead_letters_lost), (1, 0));
-    let (state, filter, cursor) = (MessageState::Ready, Filter::default(), Default::default());
+    let state = MessageState::Ready;
+    let filter = Filter::default();
+    let cursor = Default::default();
     let last = Browse { queue: "all-299".into(), state, filter, cursor, limit: 1, with_bodies: true };
     let letter = fixture.machine.browse(&fixture.store, &last).unwrap().unwrap().messages.remove(0).record;
     assert_eq!((&letter.content.body[..], letter.deaths.len(), letter.deaths[0].count), (&b"body"[..], 1, 1));
@@ -108,7 +110,9 @@ fn recall_steps_and_browse_pages_limit_the_bytes_read() {
         ..Default::default()
     }));
     assert!(matches!(&step, Reply::MutatedMatching { counts, next: Some(_), .. } if counts.examined == 8), "{step:?}");
-    let (state, filter, cursor) = (MessageState::Ready, Filter::default(), Default::default());
+    let state = MessageState::Ready;
+    let filter = Filter::default();
+    let cursor = Default::default();
     let browse = Browse { queue: "q".into(), state, filter, cursor, limit: 100, with_bodies: false };
     let page = fixture.machine.browse(&fixture.store, &browse).unwrap().unwrap();
     assert_eq!((page.messages.len(), page.next.is_some()), (8, true));
@@ -125,7 +129,9 @@ fn bindings_and_schedules_share_a_per_user_memory_quota() {
         );
     }
     let bind = |exchange: &str, number: usize| {
-        let (exchange, destination, routing_key) = (exchange.into(), "q".into(), number.to_string());
+        let exchange = exchange.into();
+        let destination = "q".into();
+        let routing_key = number.to_string();
         Command::Bind(Binding { exchange, destination, routing_key, headers: headers(256, ""), ..Binding::default() })
     };
     let is_refused = |reply| matches!(reply, Reply::Refused(Refusal::UserQuotaExceeded { .. }));

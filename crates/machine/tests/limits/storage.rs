@@ -27,7 +27,8 @@ fn every_second(limits: StorageLimits) -> Fixture {
 
 /// Restarts the machine at `at_ms`, runs everything that is due, and returns the number of ready messages in `q`.
 fn due_at(fixture: &mut Fixture, at_ms: u64) -> u64 {
-    (fixture.machine, fixture.at_ms) = (Machine::open(&fixture.store).unwrap(), at_ms);
+    fixture.machine = Machine::open(&fixture.store).unwrap();
+    fixture.at_ms = at_ms;
     fixture.release_all("q");
     fixture.ready("q")
 }
@@ -62,7 +63,8 @@ fn firings_stop_at_a_quota_and_resume_when_messages_leave() {
 fn with_delayed_backlog(delay_ms: u64) -> Fixture {
     let mut fixture = Fixture::new();
     fixture.declare("q", QueueSettings::default());
-    let (exchange, kind) = ("later".into(), ExchangeKind::Fanout.into());
+    let exchange = "later".into();
+    let kind = ExchangeKind::Fanout.into();
     fixture.run(Command::DeclareExchange(DeclareExchange {
         exchange,
         kind,
@@ -113,7 +115,8 @@ fn rescheduling_a_delayed_backlog_does_not_bypass_the_pause() {
     fixture.run(Command::SetStorageLimits(CRITICAL));
     // The second round reschedules the messages that are overdue.
     for (at_ms, waiting) in [(100, 6), (200, 2)] {
-        let (queue, mutation) = ("later@delayed".into(), Some(Mutation::Reschedule(Reschedule::default())));
+        let queue = "later@delayed".into();
+        let mutation = Some(Mutation::Reschedule(Reschedule::default()));
         let reply = fixture.run(Command::MutateMatching(MutateMatching { queue, mutation, ..Default::default() }));
         assert!(
             matches!(&reply, Reply::MutatedMatching { counts, next: None, .. } if counts.mutated == waiting),

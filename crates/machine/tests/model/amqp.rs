@@ -47,7 +47,9 @@ fn convert(mut command: Command, options: &[AmqpSettings]) -> Command {
 
 fn convert_settings(settings: &mut QueueSettings, amqp: AmqpSettings) {
     // AMQP limits count only ready messages. Updates in the workload still produce the other combinations.
-    (settings.amqp, settings.limits_ready, settings.bytes_max) = (Some(amqp), true, 0);
+    settings.amqp = Some(amqp);
+    settings.limits_ready = true;
+    settings.bytes_max = 0;
     // By default, an AMQP queue keeps no failed messages.
     settings.failed = None;
     settings.set_overflow(match amqp.overflow() {
@@ -64,13 +66,16 @@ fn convert_settings(settings: &mut QueueSettings, amqp: AmqpSettings) {
 
 /// Marks a message as published over AMQP. Odd delays become `x-delay` headers, and short TTLs become a TTL of 0.
 fn convert_message(message: &mut PublishMessage) {
-    (message.content.properties, message.independent) = (vec![0, 0], true);
+    message.content.properties = vec![0, 0];
+    message.independent = true;
     if !message.delay_ms.is_multiple_of(2) {
         message.content.headers.insert("x-delay".into(), message.delay_ms.to_string());
-        (message.from_x_delay, message.due_at_ms) = (true, 0);
+        message.from_x_delay = true;
+        message.due_at_ms = 0;
     }
     if (1..20).contains(&message.ttl_ms) {
-        (message.zero_ttl, message.ttl_ms) = (true, ZERO_TTL_MS);
+        message.zero_ttl = true;
+        message.ttl_ms = ZERO_TTL_MS;
     }
 }
 

@@ -40,7 +40,8 @@ impl Pair {
     pub fn new() -> Result<Self, TestCaseError> {
         let store = MemoryStore::default();
         let machine = open(&store)?;
-        let (reference, client) = (Reference::default(), Client::default());
+        let reference = Reference::default();
+        let client = Client::default();
         Ok(Self { machine, store, reference, client, clock_ms: START_MS })
     }
 
@@ -73,7 +74,8 @@ impl Pair {
             Step::SetTime { clock, is_stale } => {
                 let after_ms = clock.after(self.clock_ms);
                 let before_ms = std::mem::replace(&mut self.clock_ms, after_ms);
-                let (expected_now_ms, expected_epoch) = (self.machine.now_ms(), self.machine.time_changes());
+                let expected_now_ms = self.machine.now_ms();
+                let expected_epoch = self.machine.time_changes();
                 let expected_epoch = expected_epoch + u64::from(*is_stale);
                 let set = SetClusterTime { at_ms: self.clock_ms, expected_now_ms, expected_epoch };
                 if let [Reply::Refused(_)] = self.entry(vec![Command::SetClusterTime(set)])?.as_slice() {
@@ -247,7 +249,8 @@ impl Pair {
     fn compare_outcomes(&self, expected: &Outcome, actual: &Applied) -> Checked {
         prop_assert_eq!(&without_messages(&actual.replies, self)?, &expected.replies, "replies");
         let mut woken = BTreeSet::new();
-        let (mut effects, mut fired) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut fired = Vec::new();
         for effect in &actual.effects {
             match effect {
                 Effect::Wake { queue } => prop_assert!(woken.insert(*queue), "queue {queue} was woken twice"),

@@ -57,7 +57,8 @@ impl Reference {
         if is_kept && old.expires_at_ms == 0 || self.size_of(&message.content) <= old.size {
             return Some(Room::default());
         }
-        let (old, new) = (self.room_for_record(&old.record), self.room_for(&message.content));
+        let old = self.room_for_record(&old.record);
+        let new = self.room_for(&message.content);
         Some(Room {
             messages: 0,
             bytes: new.bytes.saturating_sub(old.bytes),
@@ -78,7 +79,8 @@ impl Reference {
         let outcome = if leased.is_empty() { ConflictOutcome::Inserted } else { ConflictOutcome::Successor };
         let mut result = ConflictResult { outcome: outcome.into(), due_at_ms: record.due_at_ms, capped: false };
         if options.max_wait_ms > 0 && result.due_at_ms > self.now_ms + options.max_wait_ms {
-            (result.due_at_ms, result.capped) = (self.now_ms + options.max_wait_ms, true);
+            result.due_at_ms = self.now_ms + options.max_wait_ms;
+            result.capped = true;
         }
         if let Some(&newest) = waiting.last() {
             result = self.resolve(newest, options, record.due_at_ms);
@@ -93,7 +95,8 @@ impl Reference {
                 return (newest, Some(result));
             }
             record.first_published_at_ms = self.waiting_since_ms(newest);
-            let (old, new) = (&self.messages[&newest], self.last_sequence + 1);
+            let old = &self.messages[&newest];
+            let new = self.last_sequence + 1;
             if !record.group.is_empty() && old.record.group == record.group && result.due_at_ms <= old.due_at_ms {
                 if result.due_at_ms == old.due_at_ms {
                     record.rank_offset = new - old.rank;
@@ -261,7 +264,8 @@ impl Reference {
         if self.can_still_run(sequence) || (1..=due_ms).contains(&message.record.published_expiry_ms) {
             return true;
         }
-        let (queue, version) = (message.queue, self.lineage(sequence, message).version);
+        let queue = message.queue;
+        let version = self.lineage(sequence, message).version;
         let record = MessageRecord { version, ..message.record.clone() };
         let conflicts = self.conflicts(queue, &record.content, &record.routing_key);
         if self.is_superseded(queue, &record) || self.is_kept_out(queue, &record) {

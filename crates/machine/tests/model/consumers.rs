@@ -77,7 +77,8 @@ impl Reference {
     /// Adds or removes the deadlines of a consumer's leases, depending on whether the queue has a work timeout.
     fn renew_deadlines(&mut self, consumer: u64) {
         let queue = self.consumers[&consumer].queue;
-        let (work_timeout_ms, now_ms) = (self.queue(queue).settings.work_timeout_ms, self.now_ms);
+        let work_timeout_ms = self.queue(queue).settings.work_timeout_ms;
+        let now_ms = self.now_ms;
         for sequence in self.held_by(consumer) {
             if let Place::Leased { deadline_ms, .. } = &mut self.message(sequence).place
                 && (*deadline_ms == 0) != (work_timeout_ms == 0)

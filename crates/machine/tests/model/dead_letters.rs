@@ -62,7 +62,9 @@ impl Reference {
     /// Describes a message that leaves its queue now.
     pub fn dead(&self, sequence: u64, message: Message, reason: Option<DeathReason>) -> Dead {
         let queue = self.queue(message.queue);
-        let (name, owner, settings) = (queue.name.clone(), queue.owner.clone(), queue.settings.clone());
+        let name = queue.name.clone();
+        let owner = queue.owner.clone();
+        let settings = queue.settings.clone();
         Dead {
             sequence,
             message,
@@ -79,7 +81,8 @@ impl Reference {
 
     /// Routes a delayed message that is now due, using the current bindings, and stores it in the target queues.
     fn route_held(&mut self, dead: &Dead) {
-        let (sequence, message) = (dead.sequence, &dead.message);
+        let sequence = dead.sequence;
+        let message = &dead.message;
         let record = &message.record;
         let targets =
             self.route(&record.exchange, &keys(&record.routing_key, &record.additional_keys), &record.content);

@@ -61,7 +61,8 @@ impl Leader {
             Step::SetTime { clock, is_stale } => {
                 self.clock_ms = clock.after(self.clock_ms);
                 let machine = &self.replica.machine;
-                let (expected_now_ms, expected_epoch) = (machine.now_ms(), machine.time_changes());
+                let expected_now_ms = machine.now_ms();
+                let expected_epoch = machine.time_changes();
                 let expected_epoch = expected_epoch + u64::from(*is_stale);
                 let set = SetClusterTime { at_ms: self.clock_ms, expected_now_ms, expected_epoch };
                 self.entry(vec![Command::SetClusterTime(set)])
@@ -79,7 +80,8 @@ impl Leader {
 }
 
 fn lead(steps: &[Step]) -> Result<Leader, TestCaseError> {
-    let (replica, client) = (Replica::new()?, Client::default());
+    let replica = Replica::new()?;
+    let client = Client::default();
     let mut leader = Leader { replica, client, clock_ms: START_MS, log: Vec::new() };
     for step in steps {
         leader.step(step)?;

@@ -8,7 +8,8 @@ impl Reference {
     /// Records an event of a stored message, if the message has an ID.
     pub fn record_event(&mut self, sequence: u64, event: HistoryEvent) {
         let message = &self.messages[&sequence];
-        let (queue, message_id) = (message.queue, message.record.content.message_id.clone());
+        let queue = message.queue;
+        let message_id = message.record.content.message_id.clone();
         self.record_in(queue, sequence, &message_id, event);
     }
 

@@ -132,13 +132,15 @@ impl Reference {
 
     /// Releases a message's lease without acknowledging the message.
     pub fn requeue(&mut self, sequence: u64, how: Return, reason: &str) {
-        let (now_ms, successor) = (self.now_ms, self.release_successor(sequence));
+        let now_ms = self.now_ms;
+        let successor = self.release_successor(sequence);
         let event = self.attempt_event(sequence, how.event(), reason);
         let is_try = !matches!(how, Return::InOrder | Return::Uncounted { .. });
         let message = self.message(sequence);
         message.delivery_count += u32::from(is_try);
         message.requeued += u32::from(!is_try);
-        let (queue, delivery_count) = (message.queue, message.delivery_count);
+        let queue = message.queue;
+        let delivery_count = message.delivery_count;
         self.totals(queue).returned += 1;
         self.totals(queue).snoozed += u64::from(matches!(how, Return::Uncounted { .. }));
         self.totals(queue).requeued += u64::from(!is_try);
@@ -150,8 +152,10 @@ impl Reference {
         }
         message.debounced_since_ms = 0;
         if is_exhausted && message.is_shared && !message.alone {
-            (is_exhausted, message.alone) = (false, true);
-            (message.delivery_count, message.requeued) = (delivery_count - 1, message.requeued + 1);
+            is_exhausted = false;
+            message.alone = true;
+            message.delivery_count = delivery_count - 1;
+            message.requeued += 1;
         }
         let is_next_last = is_try && delivery_count + 1 == attempts_max;
         let affects_others = if how == Return::Close { delivery_count > 1 } else { message.is_shared };
@@ -281,7 +285,8 @@ impl Reference {
     fn timers(&self) -> Vec<(u64, Timer)> {
         let mut timers = Vec::new();
         for (&sequence, message) in &self.messages {
-            let (queue, expires_at_ms) = (message.queue, message.expires_at_ms);
+            let queue = message.queue;
+            let expires_at_ms = message.expires_at_ms;
             if message.place == Place::Scheduled {
                 let turn = if message.routes_due { 0 } else { queue };
                 timers.push((message.due_at_ms, Timer::Release { turn, queue, rank: message.rank, sequence }));

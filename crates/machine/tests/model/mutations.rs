@@ -298,7 +298,10 @@ impl Reference {
         }
         let message = self.message(sequence);
         if message.is_parked() {
-            (message.delivery_count, message.requeued, message.alone, message.debounced_since_ms) = (0, 0, false, 0);
+            message.delivery_count = 0;
+            message.requeued = 0;
+            message.alone = false;
+            message.debounced_since_ms = 0;
         }
         message.due_at_ms = due_ms;
         message.expires_at_ms = expiry(message.due_at_ms, message.record.ttl_ms, message.record.published_expiry_ms);

@@ -181,7 +181,8 @@ impl Reference {
                 return rejected_by(self, queue);
             }
         }
-        let (mut rejected, mut full) = (None, BTreeSet::new());
+        let mut rejected = None;
+        let mut full = BTreeSet::new();
         for &queue in targets.iter().filter(|queue| !known.contains_key(queue)) {
             let fits = match self.growth(queue, message) {
                 Some(growth) => self.has_room(queue, growth, (0, 0)),
@@ -312,9 +313,12 @@ impl Reference {
         let sequence = self.last_sequence;
         self.totals(queue).published += 1;
         self.record_activity(queue);
-        let (due_at_ms, expires_at_ms) = (record.due_at_ms, record.expires_at_ms);
+        let due_at_ms = record.due_at_ms;
+        let expires_at_ms = record.expires_at_ms;
         let place = Place::Scheduled;
-        let (delivery_count, requeued, alone) = (0, 0, false);
+        let delivery_count = 0;
+        let requeued = 0;
+        let alone = false;
         let size = self.room_for_record(&record).bytes;
         let message = Message {
             queue,
@@ -403,7 +407,8 @@ impl Reference {
         // Evict from a copy. The queue accepts the message if that leaves it within each limit, or no fuller than it was.
         let mut trial = self.clone();
         trial.evict_for(queue, self.room_for(&message.content), message.priority);
-        let (settings, added) = (&self.queue(queue).settings, self.room_for(&message.content));
+        let settings = &self.queue(queue).settings;
+        let added = self.room_for(&message.content);
         let exceeds = |before: u64, after: u64, limit: u64| limit != 0 && after > before.max(limit);
         trial.load(queue).0 == self.load(queue).0
             || exceeds(self.load(queue).1, trial.load(queue).1 + added.bytes, settings.bytes_max)

@@ -68,7 +68,8 @@ impl Reference {
                     [&queue.declared_with, &declare.declared_with].map(|it| format!("{it:?}")),
                 );
             }
-            let (declared, asked) = (queue.declared.as_ref().unwrap_or(&queue.settings), &declare.settings);
+            let declared = queue.declared.as_ref().unwrap_or(&queue.settings);
+            let asked = &declare.settings;
             if let Some(field) = conflict(&queue.settings, asked).and(conflict(declared, asked)) {
                 return if declared.priority_max != asked.priority_max {
                     Err(Refusal::SettingFixed { field: "priority_max".into() })
@@ -122,7 +123,8 @@ impl Reference {
         if self.is_holding(id) && update.settings.paused && update.fields.iter().any(|field| field == "paused") {
             return Err(Refusal::HoldingQueuePaused { queue: update.queue.clone() });
         }
-        let (now_ms, new) = (self.now_ms, update.settings.clone());
+        let now_ms = self.now_ms;
+        let new = update.settings.clone();
         let queue = self.queue_mut(id);
         queue.last_used_ms = now_ms;
         queue.declared.get_or_insert_with(|| queue.settings.clone());
@@ -160,7 +162,8 @@ impl Reference {
 
     pub fn delete(&mut self, delete: &DeleteQueue) -> Result<Reply, Refusal> {
         let id = self.find(&delete.queue)?;
-        let (messages, consumers) = (self.total(id), self.active_consumer_count(id));
+        let messages = self.total(id);
+        let consumers = self.active_consumer_count(id);
         if delete.if_empty && messages > 0 {
             return Err(Refusal::QueueNotEmpty { queue: delete.queue.clone(), messages });
         }
@@ -184,7 +187,8 @@ impl Reference {
         sessions.sort_by_key(|(_, session)| session.exclusive_owner);
         for (&consumer, session) in sessions {
             if session.session_deadline_ms.is_none() {
-                let (attachment, reason) = (session.attachment, CloseReason::QueueDeleted);
+                let attachment = session.attachment;
+                let reason = CloseReason::QueueDeleted;
                 self.effects.push(Effect::CloseConsumer { consumer, attachment, reason });
             }
         }
@@ -243,7 +247,8 @@ impl Reference {
             return Err(Refusal::SingleActiveConsumer { queue: receive.queue.clone() });
         }
         self.queue_mut(queue).last_used_ms = self.now_ms;
-        let (mut deliveries, mut bytes) = (Vec::new(), 0);
+        let mut deliveries = Vec::new();
+        let mut bytes = 0;
         while deliveries.len() < receive.messages_max as usize && self.may_deliver(queue) {
             let Some(sequence) = self.first_unexpired(queue, deliveries.is_empty()) else { break };
             bytes += self.messages[&sequence].record.content.body.len() as u64;
@@ -278,11 +283,13 @@ impl Reference {
     /// Returns the queue's ready messages that wait for neither their ordering group nor an older message's lease.
     pub fn eligible(&self, id: u64) -> BTreeSet<u64> {
         let current = &self.queue(id).current;
-        let (mut eligible, mut first_of_group) = (BTreeSet::new(), BTreeMap::new());
+        let mut eligible = BTreeSet::new();
+        let mut first_of_group = BTreeMap::new();
         let ready = self.messages.iter().filter(|(_, message)| message.queue == id && message.place == Place::Ready);
         let successors: BTreeSet<u64> = self.messages.values().filter_map(|message| message.successor).collect();
         for (&sequence, message) in ready.filter(|(sequence, _)| !successors.contains(sequence)) {
-            let (group, position) = (message.record.group.as_str(), (self.delivery_order(sequence), sequence));
+            let group = message.record.group.as_str();
+            let position = (self.delivery_order(sequence), sequence);
             match current.get(group) {
                 _ if group.is_empty() => drop(eligible.insert(sequence)),
                 Some(current) => eligible.extend((*current == sequence).then_some(sequence)),
@@ -342,8 +349,10 @@ impl Reference {
     /// default.
     fn lease(&mut self, sequence: u64, consumer: u64, timeout_ms: u64) -> Delivery {
         self.last_token += 1;
-        let (now_ms, token) = (self.now_ms, self.last_token);
-        let (id, group) = (self.messages[&sequence].queue, self.messages[&sequence].record.group.clone());
+        let now_ms = self.now_ms;
+        let token = self.last_token;
+        let id = self.messages[&sequence].queue;
+        let group = self.messages[&sequence].record.group.clone();
         let queue = self.queue_mut(id);
         queue.totals.delivered += 1;
         if !group.is_empty() {
@@ -393,7 +402,8 @@ impl Reference {
             self.message(sequence).is_shared =
                 self.consumers[&consumer].demand.is_none() && !self.held_by(consumer).is_empty();
             self.queue_mut(queue).last_served = consumer;
-            let (attachment, delivery) = (self.consumers[&consumer].attachment, self.lease(sequence, consumer, 0));
+            let attachment = self.consumers[&consumer].attachment;
+            let delivery = self.lease(sequence, consumer, 0);
             self.effects.push(Effect::Deliver { consumer, attachment, delivery });
         }
         let has_groups =
@@ -408,7 +418,8 @@ impl Reference {
     fn next_consumer(&self, id: u64, idle: bool) -> Option<u64> {
         let queue = self.queues.iter().find(|queue| queue.id == id && self.may_deliver(id))?;
         let takes = |key: u64| {
-            let (consumer, held) = (&self.consumers[&key], self.held_by(key));
+            let consumer = &self.consumers[&key];
+            let held = self.held_by(key);
             consumer.queue == id
                 && !consumer.exclusive_owner
                 && !consumer.cancelled

@@ -45,7 +45,8 @@ impl<I: Invariants> Replicas<I> {
             Step::Settle { clock } => self.settle(clock.after(self.clock_ms)),
             Step::SetTime { clock, .. } => {
                 self.clock_ms = clock.after(self.clock_ms);
-                let (expected_now_ms, expected_epoch) = (self.machine.now_ms(), self.machine.time_changes());
+                let expected_now_ms = self.machine.now_ms();
+                let expected_epoch = self.machine.time_changes();
                 let set = SetClusterTime { at_ms: self.clock_ms, expected_now_ms, expected_epoch };
                 self.entry(vec![Command::SetClusterTime(set)])
             }
@@ -80,7 +81,8 @@ impl<I: Invariants> Replicas<I> {
 
     fn check_queue(&self, queue: &QueueView) -> Checked {
         let Counts { scheduled, ready, leased, retained, failed, bytes } = queue.counts;
-        let (stored, prefix) = (scheduled + ready + leased + retained + failed, queue.id.to_be_bytes());
+        let stored = scheduled + ready + leased + retained + failed;
+        let prefix = queue.id.to_be_bytes();
         let rows =
             |table: Table| self.store.rows().filter(|row| row.0 == table && row.1.starts_with(&prefix)).count() as u64;
         prop_assert_eq!([Table::Retained, Table::Failed].map(rows), [retained, failed], "parked rows of {:?}", queue);
@@ -115,7 +117,8 @@ impl<I: Invariants> Replicas<I> {
 
 /// Applies a workload, and then deletes everything that it created.
 pub fn run(steps: &[Step], invariants: impl Invariants) -> Checked {
-    let (store, follower) = (MemoryStore::default(), MemoryStore::default());
+    let store = MemoryStore::default();
+    let follower = MemoryStore::default();
     let machine = Machine::open(&store).map_err(fault)?;
     let mut replicas = Replicas { invariants, machine, store, follower, client: Client::default(), clock_ms: START_MS };
     for step in steps {

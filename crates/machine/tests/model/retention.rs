@@ -69,7 +69,8 @@ impl Reference {
             }
         }
         letters.sort_by_key(|dead| dead.message.queue);
-        (self.is_retry_pending, self.retry_paused_until_ms) = (false, self.now_ms + PAUSE_MS);
+        self.is_retry_pending = false;
+        self.retry_paused_until_ms = self.now_ms + PAUSE_MS;
         for dead in letters.iter().filter(|dead| dead.reason.is_none() || dead.settings.dead_letter.is_some()) {
             self.messages.remove(&dead.sequence);
             self.route_dead_letter(dead);

@@ -52,7 +52,8 @@ impl Reference {
         }
         let now_ms = self.now_ms;
         let queue = self.queue_mut(self.find(&queue).expect("the holding queue was just declared"));
-        (queue.settings.idle_ttl_ms, queue.last_used_ms) = (idle_ttl_ms, now_ms);
+        queue.settings.idle_ttl_ms = idle_ttl_ms;
+        queue.last_used_ms = now_ms;
     }
 
     /// Returns the internal queue that holds a delayed message until it is due, or `None` if the message is routed
@@ -169,7 +170,8 @@ impl Reference {
                 return Err(Refusal::TooManyTargets { limit: TARGETS_MAX });
             }
             if targets.is_empty() && message.mandatory && !message.independent {
-                let (exchange, routing_key) = (message.exchange.clone(), message.routing_key.clone());
+                let exchange = message.exchange.clone();
+                let routing_key = message.routing_key.clone();
                 return Err(Refusal::Unroutable { exchange, routing_key });
             }
             Ok(targets)
@@ -183,7 +185,8 @@ impl Reference {
             return keys.iter().map(|key| self.find_target(key)).collect();
         }
         self.find_exchange(exchange)?;
-        let (mut queues, mut gone_through) = (BTreeSet::new(), BTreeSet::new());
+        let mut queues = BTreeSet::new();
+        let mut gone_through = BTreeSet::new();
         let mut ahead = vec![exchange.to_owned()];
         while let Some(name) = ahead.pop() {
             let Some(exchange) = self.exchanges.get(&name) else { continue };

@@ -11,7 +11,8 @@ use crate::model::reference::{Reference, Schedule};
 impl Reference {
     pub fn declare_schedule(&mut self, declare: &DeclareSchedule) -> Result<Reply, Refusal> {
         let next_due_ms = next_after(&declare.definition, self.now_ms);
-        let (name, finished_at_ms) = (declare.schedule.clone(), self.now_ms);
+        let name = declare.schedule.clone();
+        let finished_at_ms = self.now_ms;
         let definition = declare.definition.clone();
         if let Some(schedule) = self.schedules.get_mut(&name) {
             if schedule.definition == definition {
@@ -30,9 +31,11 @@ impl Reference {
                     skipped_ms = before.hold_all(&definition, self.now_ms);
                 } else if before.held.len() < FIRINGS_HELD_MAX {
                     before.held.push((due_ms, due_ms));
-                    (next_due_ms, retry_at_ms) = (next_after(&definition, due_ms), Some(self.now_ms + 1));
+                    next_due_ms = next_after(&definition, due_ms);
+                    retry_at_ms = Some(self.now_ms + 1);
                 } else {
-                    (next_due_ms, retry_at_ms) = (Some(due_ms), Some(self.now_ms + 1));
+                    next_due_ms = Some(due_ms);
+                    retry_at_ms = Some(self.now_ms + 1);
                 }
             }
             // A timer must be set in the future, so overdue firings run 1 ms from now.
@@ -82,14 +85,16 @@ impl Reference {
     }
 
     pub fn control_schedule(&mut self, control: &ControlSchedule) -> Result<Reply, Refusal> {
-        let (now_ms, name) = (self.now_ms, control.schedule.clone());
+        let now_ms = self.now_ms;
+        let name = control.schedule.clone();
         let Some(schedule) = self.schedules.get_mut(&name) else {
             return Err(Refusal::ScheduleNotFound { schedule: name });
         };
         match control.control() {
             ScheduleControl::Pause => {
                 schedule.paused = true;
-                (schedule.failures, schedule.retry_at_ms) = (0, None);
+                schedule.failures = 0;
+                schedule.retry_at_ms = None;
                 schedule.next_due_ms = None;
                 schedule.held.clear();
             }
@@ -136,7 +141,9 @@ impl Reference {
             schedule.stop_at_limit();
         }
         let schedule = self.schedules.get_mut(&name).expect("a firing does not delete schedules");
-        (schedule.finished_at_ms, schedule.failures, schedule.retry_at_ms) = (now_ms, 0, None);
+        schedule.finished_at_ms = now_ms;
+        schedule.failures = 0;
+        schedule.retry_at_ms = None;
     }
 
     /// Fires the schedule for `due_ms`, or skips that firing. Returns the time after which the schedule continues, or
@@ -164,7 +171,8 @@ impl Reference {
             unfinished.any(|(own, it)| own == sequence || (!id.is_empty() && it.record.content.message_id == *id))
         });
         if schedule.definition.skip_overlapping && is_running {
-            let (fired_ms, problem) = (self.now_ms, FiringProblem::Overlapped.into());
+            let fired_ms = self.now_ms;
+            let problem = FiringProblem::Overlapped.into();
             self.remember(name, FiringRecord { due_ms, fired_ms, problem, skipped: true, ..Default::default() });
         } else {
             schedule.last_run.clear();
@@ -300,7 +308,8 @@ impl Schedule {
     /// Returns the due times of the firings that will run up to `until_ms`. Assumes that overdue firings are processed
     /// at `now_ms`.
     pub fn firings_until(&self, now_ms: u64, until_ms: u64) -> Vec<u64> {
-        let (definition, mut misfires) = (&self.definition, self.misfires);
+        let definition = &self.definition;
+        let mut misfires = self.misfires;
         let mut passes = |due_ms: u64| {
             let is_missed = now_ms.saturating_sub(due_ms) > definition.misfire_after_ms;
             let fires = !is_missed || misfires < definition.misfires_max;

@@ -10,12 +10,14 @@ use crate::model::schedules::next_after;
 
 impl Reference {
     pub fn set_cluster_time(&mut self, set: &SetClusterTime) -> Result<Reply, Refusal> {
-        let (before_ms, after_ms) = (self.now_ms, set.at_ms);
+        let before_ms = self.now_ms;
+        let after_ms = set.at_ms;
         if set.expected_epoch != self.time_changes {
             return Err(Refusal::TimeWasSet { settings: self.time_changes, expected: set.expected_epoch });
         }
         if before_ms.abs_diff(set.expected_now_ms) > SET_TIME_TOLERANCE_MS {
-            let (expected_ms, tolerance_ms) = (set.expected_now_ms, SET_TIME_TOLERANCE_MS);
+            let expected_ms = set.expected_now_ms;
+            let tolerance_ms = SET_TIME_TOLERANCE_MS;
             return Err(Refusal::TimeMismatch { now_ms: before_ms, expected_ms, tolerance_ms });
         }
         if !(1..=SET_TIME_MS_MAX).contains(&after_ms) {
@@ -31,7 +33,8 @@ impl Reference {
         self.now_ms = after_ms;
         let moved = |time_ms: u64| time_ms + after_ms - before_ms;
         self.retry_paused_until_ms = moved(self.retry_paused_until_ms.max(before_ms));
-        let (mut leases, mut sessions) = (0, 0);
+        let mut leases = 0;
+        let mut sessions = 0;
         for message in self.messages.values_mut() {
             if let Place::Leased { deadline_ms, .. } = &mut message.place {
                 *deadline_ms = if *deadline_ms == 0 { 0 } else { moved(*deadline_ms) };
@@ -48,7 +51,8 @@ impl Reference {
         self.dedupe.values_mut().for_each(|(_, until_ms)| *until_ms = until_ms.map(moved));
         self.producers.values_mut().for_each(|producer| producer.last_seen_ms = moved(producer.last_seen_ms));
         for queue in &mut self.queues {
-            (queue.last_used_ms, queue.last_moved_ms) = (moved(queue.last_used_ms), moved(queue.last_moved_ms));
+            queue.last_used_ms = moved(queue.last_used_ms);
+            queue.last_moved_ms = moved(queue.last_moved_ms);
         }
         for schedule in self.schedules.values_mut() {
             schedule.finished_at_ms = moved(schedule.finished_at_ms);
@@ -58,7 +62,8 @@ impl Reference {
                 schedule.held.iter_mut().for_each(|(due_ms, at_ms)| *at_ms = *due_ms);
             }
         }
-        let (dedupe_ids, schedules) = (self.dedupe.len() as u64, self.schedules.len() as u64);
+        let dedupe_ids = self.dedupe.len() as u64;
+        let schedules = self.schedules.len() as u64;
         let schedules = if after_ms < before_ms { schedules } else { 0 };
         Ok(Reply::ClusterTimeSet(TimeSet { before_ms, after_ms, leases, sessions, dedupe_ids, schedules }))
     }

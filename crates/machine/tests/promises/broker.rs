@@ -43,7 +43,9 @@ impl Broker {
             settings: settings.clone(),
             fields: vec!["history".into()],
         }));
-        let (exchange, destination, routing_key) = (EXCHANGE.into(), QUEUE.into(), QUEUE.into());
+        let exchange = EXCHANGE.into();
+        let destination = QUEUE.into();
+        let routing_key = QUEUE.into();
         broker.record(Command::Bind(Binding { exchange, destination, routing_key, ..Default::default() }));
         broker
     }
@@ -96,7 +98,8 @@ impl Broker {
     /// Reads the autoscaling metric, and then lets unlimited workers loose on a copy of the store. Returns `None` if
     /// something happens that the metric does not claim to predict: a lease ends, or a message expires or overflows.
     pub fn measure(&self, lead_time_ms: u64) -> Option<Measurement> {
-        let (mut store, mut machine) = (self.store.clone(), Machine::open(&self.store).unwrap());
+        let mut store = self.store.clone();
+        let mut machine = Machine::open(&self.store).unwrap();
         let receive = Receive { queue: QUEUE.into(), messages_max: 100, lease_timeout_ms: 60_000, bytes_max: 0 };
         // Over time, a rate spreads starts out, so their number is not the number of jobs that run together.
         if lead_time_ms > 0 {
@@ -114,7 +117,8 @@ impl Broker {
         let before = machine.queue(QUEUE).unwrap();
         assert_eq!(workload.leased, before.counts.leased);
         let workers = (0..self.trace.jobs.len() as u64).map(|number| {
-            let (consumer_id, attachment) = (format!("extra {number}"), u64::MAX - number);
+            let consumer_id = format!("extra {number}");
+            let attachment = u64::MAX - number;
             Command::Attach(Attach { queue: QUEUE.into(), consumer_id, attachment, credit: 1, ..Default::default() })
         });
         machine.apply(&mut store, self.now_ms, workers.collect()).unwrap();
@@ -152,7 +156,9 @@ impl Broker {
                 for MessageView { sequence, record, due_at_ms: due_ms, expires_at_ms: expires_ms, .. } in page.messages
                 {
                     let job = u64::from_be_bytes(record.content.body[..].try_into().unwrap()) as usize;
-                    let (id, group, priority) = (self.trace.jobs[job].id, self.trace.jobs[job].group, record.priority);
+                    let id = self.trace.jobs[job].id;
+                    let group = self.trace.jobs[job].group;
+                    let priority = record.priority;
                     messages.push(Message { job, sequence, place, state, id, group, priority, due_ms, expires_ms });
                 }
             }

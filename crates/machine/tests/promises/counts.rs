@@ -10,7 +10,8 @@ pub fn check(trace: &Trace) -> Checked {
         let Counts { scheduled, ready, leased, retained, failed, .. } = step.view.counts;
         let browsed = STATES.map(|state| step.in_state(state).count() as u64);
         ensure!(step, [scheduled, ready, leased, retained, failed] == browsed, "the counts differ from {browsed:?}");
-        let (old, new) = (before.view.totals, step.view.totals);
+        let old = before.view.totals;
+        let new = step.view.totals;
         ensure!(step, new.delivered - old.delivered == step.starts.len() as u64, "deliveries are miscounted");
         ensure!(step, new.acknowledged - old.acknowledged == u64::from(step.acked().is_some()), "acks are miscounted");
         check_reply(trace, before, step)?;
@@ -38,7 +39,8 @@ fn check_reply(trace: &Trace, before: &Step, step: &Step) -> Checked {
         ensure!(step, claimed == arrived, "the reply counts {claimed} moved messages, but {arrived} arrived");
         return Ok(());
     }
-    let (mut certain, mut possible) = (0, 0);
+    let mut certain = 0;
+    let mut possible = 0;
     for (old, mutation) in before.messages.iter().filter_map(|it| Some((it, step.mutation_of(it)?))) {
         let new = step.messages.iter().find(|it| it.job == old.job);
         let (is_certain, is_possible) = match mutation {
@@ -62,7 +64,8 @@ fn check_reply(trace: &Trace, before: &Step, step: &Step) -> Checked {
                 (is_moved && old.id.is_empty(), true)
             }
         };
-        (certain, possible) = (certain + usize::from(is_certain), possible + usize::from(is_possible));
+        certain += usize::from(is_certain);
+        possible += usize::from(is_possible);
     }
     ensure!(step, (certain..=possible).contains(&claimed), "the reply counts {claimed}, not {certain} to {possible}");
     Ok(())

@@ -73,7 +73,8 @@ fn a_broker_that_reorders_or_postpones_jobs_is_detected() {
 
 #[test]
 fn a_broker_that_misreports_is_detected() {
-    let (queue, mutation) = (super::scenario::QUEUE.into(), Some(Mutation::Recall(Recall {})));
+    let queue = super::scenario::QUEUE.into();
+    let mutation = Some(Mutation::Recall(Recall {}));
     let command = Command::MutateMatching(MutateMatching { queue, mutation, revoke: true, ..Default::default() });
     let trace = run(QueueSettings::default(), &[Job::default()], &[Op::Send(Box::new(command))]);
     let understate = |step: &mut Step| {

@@ -12,7 +12,8 @@ use super::trace::{Checked, Message, Trace, ensure};
 const REPLACING: [ConflictAction; 2] = [ConflictAction::Replace, ConflictAction::ReplaceBody];
 
 pub fn check(trace: &Trace) -> Checked {
-    let (mut eligibility, mut arrivals) = (Eligibility::default(), BTreeMap::new());
+    let mut eligibility = Eligibility::default();
+    let mut arrivals = BTreeMap::new();
     // The messages that have started in an ordered group, and that nobody has rescheduled since.
     let mut unfinished = BTreeSet::new();
     // A group no longer has to wait for these messages, so they may take any place among those with their due time.

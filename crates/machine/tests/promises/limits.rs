@@ -7,9 +7,11 @@ use dwell_machine::{ConflictOutcome, MessageState, RateLimit};
 use super::trace::{Checked, Step, Trace, ensure};
 
 pub fn check(trace: &Trace) -> Checked {
-    let (mut starts_ms, mut group_starts_ms) = (Vec::new(), BTreeMap::<_, Vec<u64>>::new());
+    let mut starts_ms = Vec::new();
+    let mut group_starts_ms = BTreeMap::<_, Vec<u64>>::new();
     for (before, step) in trace.transitions() {
-        let (old, settings) = (&before.view.settings, &step.view.settings);
+        let old = &before.view.settings;
+        let settings = &step.view.settings;
         starts_ms.retain(|_| old.rate_limit == settings.rate_limit);
         group_starts_ms.retain(|_, _| old.group_rate_limit == settings.group_rate_limit);
         for start in &step.starts {
@@ -49,7 +51,8 @@ fn check_rate(step: &Step, limit: Option<RateLimit>, starts_ms: &mut Vec<u64>) -
 }
 
 fn check_length(before: &Step, step: &Step) -> Checked {
-    let (settings, body_bytes) = (&step.view.settings, size_of::<u64>() as u64);
+    let settings = &step.view.settings;
+    let body_bytes = size_of::<u64>() as u64;
     let usage = |at: &Step| {
         let counts = at.view.counts;
         let all = counts.scheduled + counts.ready + counts.leased;

@@ -51,7 +51,8 @@ fn requested(trace: &Trace, before: &Step, step: &Step) -> Option<(usize, u64)> 
         let delay_ms = backoff.map_or(nack.delay_ms, |it| it.base_ms * u64::from(100 - it.jitter_percent) / 100);
         return Some((step.find(sequence)?.job, step.now_ms + delay_ms));
     }
-    let (number, job) = (step.published?, &trace.jobs[step.published?]);
+    let number = step.published?;
+    let job = &trace.jobs[step.published?];
     let due_ms =
         step.now_ms + if job.delay_ms > 0 || job.via_exchange { job.delay_ms } else { settings.default_delay_ms };
     let Some((sequence, result)) = step.conflict() else { return Some((number, due_ms)) };

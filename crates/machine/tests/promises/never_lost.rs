@@ -9,7 +9,8 @@ pub fn check(trace: &Trace) -> Checked {
     for (before, step) in trace.transitions() {
         accepted.extend(step.published);
         for number in before.messages.iter().map(|it| it.job).chain(step.published).filter(|it| !step.has_job(*it)) {
-            let (job, old) = (&trace.jobs[number], before.messages.iter().find(|it| it.job == number));
+            let job = &trace.jobs[number];
+            let old = before.messages.iter().find(|it| it.job == number);
             let is_requested = old.is_some_and(|it| {
                 step.acked() == Some(it.sequence) || matches!(step.mutation_of(it), Some(Mutation::Recall(_)))
             });

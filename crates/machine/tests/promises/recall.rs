@@ -8,7 +8,8 @@ use super::trace::{Checked, Message, Place, Trace, ensure};
 
 pub fn check(trace: &Trace) -> Checked {
     // `open` holds the jobs that a recall by ID answers for. After an ack or a recall, the ID names a new piece of work.
-    let (mut open, mut recalled) = (BTreeSet::new(), BTreeSet::new());
+    let mut open = BTreeSet::new();
+    let mut recalled = BTreeSet::new();
     let mut is_bound = true;
     for (before, step) in trace.transitions() {
         is_bound = matches!(step.command, Command::Bind(_)) || is_bound && !matches!(step.command, Command::Unbind(_));

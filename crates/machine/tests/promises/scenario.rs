@@ -123,7 +123,8 @@ fn settings() -> impl Strategy<Value = QueueSettings> {
                 Overflow::Reject => AmqpOverflow::RejectPublish,
                 _ => AmqpOverflow::DropHead,
             };
-            let (queue_type, overflow) = (queue_type.into(), overflow.into());
+            let queue_type = queue_type.into();
+            let overflow = overflow.into();
             it.amqp = Some(AmqpSettings { queue_type, overflow, ignores_priority, ..Default::default() });
             it.limits_ready = true;
         }
@@ -155,7 +156,9 @@ fn command() -> impl Strategy<Value = Command> {
     let [expire, retry] = [Mutation::ExpireNow(ExpireNow {}), Mutation::Retry(Retry {})];
     let mutation = || select([recall, recall, now, now, soon, expire, retry].map(Some).to_vec());
     let filter = (0..5, sometimes(&[1])).prop_map(|(state, priority_min)| {
-        let (scheduled, ready, failed) = (state == 1, state == 2, state == 3);
+        let scheduled = state == 1;
+        let ready = state == 2;
+        let failed = state == 3;
         Filter { scheduled, ready, failed, retained: failed, priority_min, ..Filter::default() }
     });
     let binding = Binding {
@@ -168,7 +171,8 @@ fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         6 => (select(IDS.to_vec()), mutation(), weighted(0.3)).prop_map(move |(id, mutation, revoke)| {
             let revoke = revoke && mutation != Some(retry);
-            let (queue, message_id) = (QUEUE.into(), id.into());
+            let queue = QUEUE.into();
+            let message_id = id.into();
             Command::MutateById(MutateById { queue, message_id, mutation, revoke, ..Default::default() })
         }),
         2 => (filter, mutation(), weighted(0.3)).prop_map(move |(filter, mutation, revoke)| {
@@ -220,8 +224,8 @@ pub fn any_scenario() -> impl Strategy<Value = Scenario> {
 /// Returns short scenarios in which jobs with the same IDs are about to meet when the autoscaling metric is read.
 pub fn upcoming_conflicts() -> impl Strategy<Value = Scenario> {
     let publish = (job(), select(&IDS[..2]), 0..5_u64, any::<bool>()).prop_map(|(job, id, delay, via_exchange)| {
-        let (action, Job { group, priority, .. }) =
-            (job.action.or(Some(ConflictAction::Replace)).filter(|_| !job.is_poison), job);
+        let action = job.action.or(Some(ConflictAction::Replace)).filter(|_| !job.is_poison);
+        let Job { group, priority, .. } = job;
         Op::Publish(Job { id, group, priority, action, delay_ms: delay * 200, via_exchange, ..Job::default() }, 1)
     });
     (vec(prop_oneof![publish.boxed(), op().boxed()], 1..16), 1..3_u32).prop_map(|(ops, group_concurrency_max)| {

@@ -50,7 +50,8 @@ struct Simulation {
 
 pub fn run(scenario: &Scenario) -> Trace {
     let worker = |&(kind, handlers)| Worker { kind, handlers, jobs: Vec::new(), process: Process::default() };
-    let (broker, workers) = (Broker::new(&scenario.settings), scenario.workers.iter().map(worker).collect());
+    let broker = Broker::new(&scenario.settings);
+    let workers = scenario.workers.iter().map(worker).collect();
     let mut simulation = Simulation { broker, workers, tokens: BTreeMap::new(), victims: BTreeSet::new() };
     // The final wait shows the consequences of the last operations.
     for op in [Op::Connect(0)].iter().chain(&scenario.ops).chain(&[Op::Wait(4000)]) {
@@ -99,7 +100,8 @@ impl Simulation {
     }
 
     fn publish(&mut self, job: Job) {
-        let (number, Job { priority, delay_ms, ttl_ms, max_wait_ms, .. }) = (self.broker.trace.jobs.len(), job);
+        let number = self.broker.trace.jobs.len();
+        let Job { priority, delay_ms, ttl_ms, max_wait_ms, .. } = job;
         self.broker.trace.jobs.push(job);
         let body = (number as u64).to_be_bytes().to_vec().into();
         let message = PublishMessage {
@@ -164,9 +166,11 @@ impl Simulation {
     }
 
     fn disconnect(&mut self, worker: usize) {
-        let (it, attachment) = (&mut self.workers[worker], worker as u64);
+        let it = &mut self.workers[worker];
+        let attachment = worker as u64;
         let Some(consumer) = it.process.consumer.take() else { return };
-        let (detach, leases) = (Detach { consumer, attachment, ..Detach::default() }, it.leases().collect::<Vec<_>>());
+        let detach = Detach { consumer, attachment, ..Detach::default() };
+        let leases = it.leases().collect::<Vec<_>>();
         if it.kind != Kind::Amqp {
             let started = it.leases().take(it.handlers).map(|lease| lease.token).max().or(Some(0));
             return self.send(worker, Command::Detach(Detach { started, ..detach }));
@@ -200,10 +204,12 @@ impl Simulation {
 
     /// Applies a command, and passes the reply to `sender` and the effects to the workers that they name.
     fn send(&mut self, sender: usize, command: Command) {
-        let (effects, process) = (self.broker.record(command), &mut self.workers[sender].process);
+        let effects = self.broker.record(command);
+        let process = &mut self.workers[sender].process;
         match self.broker.last().reply.clone() {
             Reply::Attached { consumer, on_demand, .. } => {
-                (process.consumer, process.demand) = (Some(consumer), on_demand.then_some(0));
+                process.consumer = Some(consumer);
+                process.demand = on_demand.then_some(0);
             }
             Reply::Received { deliveries, .. } => {
                 process.is_blocked = deliveries.is_empty();
@@ -231,7 +237,9 @@ impl Simulation {
     }
 
     fn deliver(&mut self, worker: usize, &Delivery { sequence, token, .. }: &Delivery) {
-        let (step, it, lease) = (self.broker.last(), &mut self.workers[worker], Lease { sequence, token });
+        let step = self.broker.last();
+        let it = &mut self.workers[worker];
+        let lease = Lease { sequence, token };
         let message = *step.find(sequence).expect("a delivered message should exist");
         // A restarted worker can be sent its old leases again.
         if self.tokens.insert(sequence, token) != Some(token) {
@@ -249,7 +257,8 @@ impl Simulation {
     fn observe_workers(&mut self) {
         self.tokens.retain(|sequence, _| self.broker.last().leased().any(|it| it.sequence == *sequence));
         let valid = |lease: Lease| self.is_valid(&lease).then_some(lease.sequence);
-        let (victims, mut free) = (self.victims.iter().copied().filter_map(valid).collect(), Vec::new());
+        let victims = self.victims.iter().copied().filter_map(valid).collect();
+        let mut free = Vec::new();
         for it in &self.workers {
             let held: Vec<u64> = it.leases().filter_map(valid).collect();
             assert!(held.len() <= it.credit(), "a worker holds more than its credit");
@@ -258,6 +267,8 @@ impl Simulation {
         }
         let running = self.workers.iter().flat_map(|it| &it.jobs).map(|job| job.0).collect();
         let step = self.broker.last();
-        (step.running, step.free_workers, step.victims) = (running, free, victims);
+        step.running = running;
+        step.free_workers = free;
+        step.victims = victims;
     }
 }

@@ -42,7 +42,8 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
         "recall" => mutate(Mutation::Recall(Recall {}), words),
         "expire" => mutate(Mutation::ExpireNow(ExpireNow {}), words),
         "reschedule" => {
-            let (delay_ms, due_at_ms) = (words.number("delay", 0)?, words.number("due_at", 0)?);
+            let delay_ms = words.number("delay", 0)?;
+            let due_at_ms = words.number("due_at", 0)?;
             mutate(Mutation::Reschedule(Reschedule { delay_ms, due_at_ms }), words)
         }
         "retry" => mutate(Mutation::Retry(Retry {}), words),
@@ -74,7 +75,9 @@ fn put_user(when: PutUserWhen, words: &mut Words) -> Result<Command, String> {
     let user = words.next("user")?.into();
     let administrator = words.text("administrator").map(|value| value == "true");
     let mut pattern = |key: &str| words.text(key);
-    let (configure, write, read) = (pattern("configure"), pattern("write"), pattern("read"));
+    let configure = pattern("configure");
+    let write = pattern("write");
+    let read = pattern("read");
     let permission = (configure.is_some() || write.is_some() || read.is_some()).then(|| Permission {
         configure: configure.unwrap_or_default(),
         write: write.unwrap_or_default(),
@@ -103,8 +106,10 @@ fn declare_exchange(words: &mut Words) -> Result<Command, String> {
         kind => return Err(format!("unknown exchange kind `{kind}`")),
     };
     let alternate = words.text("alternate").unwrap_or_default();
-    let (kind, auto_delete) = (kind.into(), words.flag("auto_delete"));
-    let (internal, routes_when_due) = (words.flag("internal"), words.flag("when_due"));
+    let kind = kind.into();
+    let auto_delete = words.flag("auto_delete");
+    let internal = words.flag("internal");
+    let routes_when_due = words.flag("when_due");
     let declared_with = words.text("with").unwrap_or_default();
     Ok(Command::DeclareExchange(DeclareExchange {
         exchange,
@@ -139,7 +144,8 @@ fn binding(words: &mut Words) -> Result<Binding, String> {
 
 fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
     let queue = words.next("queue")?.into();
-    let (revoke, mutation) = (words.flag("revoke"), Some(mutation));
+    let revoke = words.flag("revoke");
+    let mutation = Some(mutation);
     let producer = producer(words)?;
     if let Some(message_id) = words.text("id") {
         let after = words.number("after", 0)?;
@@ -178,7 +184,8 @@ fn mutate(mutation: Mutation, words: &mut Words) -> Result<Command, String> {
 }
 
 fn move_messages(words: &mut Words) -> Result<Command, String> {
-    let (queue, to) = (words.next("queue")?.into(), words.text("to").unwrap_or_default());
+    let queue = words.next("queue")?.into();
+    let to = words.text("to").unwrap_or_default();
     Ok(Command::MoveMatching(MoveMatching {
         queue,
         filter: filter(words)?,
@@ -205,7 +212,8 @@ fn filter(words: &mut Words) -> Result<Filter, String> {
 }
 
 fn schedule(words: &mut Words) -> Result<Command, String> {
-    let (schedule, replace) = (words.next("schedule")?.into(), words.flag("replace"));
+    let schedule = words.next("schedule")?.into();
+    let replace = words.flag("replace");
     let pattern = match (words.text("dates"), words.text("cron")) {
         (Some(dates), _) => {
             Pattern::Dates(Dates { at_ms: dates.split(',').map(number).collect::<Result<_, String>>()? })

@@ -16,7 +16,8 @@ use crate::transcripts::script::{Words, number};
 pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
     Ok(match verb {
         "create-namespace" => {
-            let (name, nodes) = (words.next("namespace")?.into(), words.numbers()?);
+            let name = words.next("namespace")?.into();
+            let nodes = words.numbers()?;
             let zones = words.text("zones").map(|zones| zones.split(',').map(str::to_owned).collect());
             Command::CreateNamespace(CreateNamespace {
                 name,

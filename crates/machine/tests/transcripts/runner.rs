@@ -71,7 +71,8 @@ impl Runner {
             first = rest;
         }
         let lines = std::iter::once(first).chain(input[1..].iter().map(String::as_str));
-        (self.names.now_ms, self.names.time_changes) = (self.machine.now_ms(), self.machine.time_changes());
+        self.names.now_ms = self.machine.now_ms();
+        self.names.time_changes = self.machine.time_changes();
         let commands = lines.map(|line| parse(line, &mut self.names)).collect::<Result<Vec<Command>, _>>()?;
         let applied = self.machine.apply(&mut self.store, self.stamp, commands.clone());
         let applied = applied.map_err(|error| error.to_string())?;
@@ -246,7 +247,8 @@ impl Runner {
 
     fn show(&self, name: &str) -> Result<String, String> {
         let Some(queue) = self.machine.queue(name) else { return Ok("no such queue\n".to_owned()) };
-        let (counts, totals) = (queue.counts, queue.totals);
+        let counts = queue.counts;
+        let totals = queue.totals;
         let mut text = format!("scheduled {}, ready {}, leased {}", counts.scheduled, counts.ready, counts.leased);
         if counts.failed > 0 {
             let _ = write!(text, ", failed {}", counts.failed);

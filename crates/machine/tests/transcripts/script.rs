@@ -184,7 +184,8 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
         }),
         "ack" => Command::Ack(Ack { queue: words.next("queue")?.into(), leases: words.leases()? }),
         "update" => {
-            let (queue, field) = (words.next("queue")?.into(), words.next("field")?.into());
+            let queue = words.next("queue")?.into();
+            let field = words.next("field")?.into();
             Command::UpdateQueue(UpdateQueue { queue, fields: vec![field], settings: settings(&mut words)? })
         }
         "transact" => transact(&mut words)?,
@@ -327,7 +328,8 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
     };
     if let Some(delay_ms) = words.text("x_delay") {
         if (message.delay_ms, message.due_at_ms) == (0, 0) {
-            (message.delay_ms, message.from_x_delay) = (number(&delay_ms)?, true);
+            message.delay_ms = number(&delay_ms)?;
+            message.from_x_delay = true;
         }
         message.content.headers.insert("x-delay".into(), delay_ms);
         // The header applies only to messages with AMQP properties.
@@ -339,8 +341,8 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
 /// Parses `additional=KEY,...` and `only=QUEUE`.
 fn routing_override(words: &mut Words) -> Option<Box<RoutingOverride>> {
     let additional_keys = words.text("additional").map(|keys| keys.split(',').map(str::to_owned).collect());
-    let (additional_keys, queue): (Vec<String>, _) =
-        (additional_keys.unwrap_or_default(), words.text("only").unwrap_or_default());
+    let additional_keys: Vec<String> = additional_keys.unwrap_or_default();
+    let queue = words.text("only").unwrap_or_default();
     (!additional_keys.is_empty() || !queue.is_empty()).then(|| Box::new(RoutingOverride { additional_keys, queue }))
 }
 
@@ -350,7 +352,8 @@ pub fn producer(words: &mut Words) -> Result<Option<ProducerSequence>, String> {
         let (id, sequence) = producer.split_once('/').ok_or("`producer` must be ID/SEQUENCE")?;
         let [position, previous_position] =
             ["position", "previous"].map(|key| Bytes::from(words.text(key).unwrap_or_default()));
-        let (producer_id, sequence) = (id.into(), number(sequence)?);
+        let producer_id = id.into();
+        let sequence = number(sequence)?;
         Ok::<_, String>(ProducerSequence { producer_id, sequence, position, previous_position, ..Default::default() })
     });
     producer.transpose()

@@ -19,7 +19,8 @@ use crate::store::{Store, StoreResult, Timer, TimerKind};
 #[cold]
 pub fn set(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: SetClusterTime) -> ApplyResult {
     check(step.clock, step.timers, command)?;
-    let (before_ms, after_ms) = (step.clock.now_ms(), command.at_ms);
+    let before_ms = step.clock.now_ms();
+    let after_ms = command.at_ms;
     change(step, system, after_ms, command.expected_epoch.saturating_add(1));
     Ok(Reply::ClusterTimeSet(TimeSet {
         before_ms,
@@ -32,7 +33,8 @@ pub fn set(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Se
 }
 
 fn check(clock: &Clock, timers: &Timers, command: SetClusterTime) -> Result<(), Refusal> {
-    let (settings, now_ms) = (clock.changes(), clock.now_ms());
+    let settings = clock.changes();
+    let now_ms = clock.now_ms();
     let SetClusterTime { at_ms, expected_now_ms, expected_epoch } = command;
     if settings != expected_epoch {
         return Err(Refusal::TimeWasSet { settings, expected: expected_epoch });
@@ -101,7 +103,8 @@ pub fn resume(step: &mut Step<'_, impl Store>) -> StoreResult<usize> {
     let examined = timers.migrate(*store, |store, timer| claim_window(store, queues, schedules, timer))?;
     if let Some(rewind) = step.clock.pending_rewind() {
         let mut ids = step.schedules.by_id().range(rewind.replan_from..).map(|(id, _)| *id);
-        let (batch, next) = (ids.by_ref().take(REPLAN_STEP_MAX).collect::<Vec<_>>(), ids.next());
+        let batch = ids.by_ref().take(REPLAN_STEP_MAX).collect::<Vec<_>>();
+        let next = ids.next();
         for id in batch {
             step.schedule_handler().replan(id);
         }

@@ -142,7 +142,8 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
         if leaving.len() > HOLDERS_MAX {
             return invalid("nodes", format!("must not cause more than {HOLDERS_MAX} nodes to leave at a time"));
         }
-        let (epoch, placed_at_ms) = (epoch.saturating_add(1), self.now_ms);
+        let epoch = epoch.saturating_add(1);
+        let placed_at_ms = self.now_ms;
         self.put(NamespaceRecord { nodes, joining, leaving, epoch, placed_at_ms, ..existing });
         Ok(Reply::Done)
     }
@@ -156,7 +157,8 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
 
     #[cold]
     pub fn drain_node(&mut self, command: DrainNode) -> Result<Reply, Refusal> {
-        let (DrainNode { node_id, cancel }, catalog) = (command, &mut self.catalog);
+        let DrainNode { node_id, cancel } = command;
+        let catalog = &mut self.catalog;
         if !cancel && !catalog.is_draining(node_id) && catalog.draining().len() >= DRAINING_MAX {
             return Err(Refusal::TooManyDraining { limit: DRAINING_MAX });
         }

@@ -38,7 +38,8 @@ pub fn update(step: &mut Step<'_, impl Store>, command: RenewTimeZones) -> Apply
     let mut moved: Vec<_> = ids.into_iter().filter_map(|id| handler.switch_zones(id)).collect();
     let moved_count = moved.len() as u64;
     moved.truncate(MOVED_SCHEDULES_MAX);
-    let (previous_tzdb_version, bundled) = (step.tzdb.database().tzdb_version().to_owned(), step.tzdb.newest_bundled());
+    let previous_tzdb_version = step.tzdb.database().tzdb_version().to_owned();
+    let bundled = step.tzdb.newest_bundled();
     let row = TimeZonesRecord {
         tzdb_version,
         source,

@@ -95,7 +95,8 @@ pub fn demand(step: &mut Step<'_, impl Store>, command: &Demand) -> ApplyResult 
 /// timeout.
 pub fn detach(step: &mut Step<'_, impl Store>, command: &Detach) -> ApplyResult {
     let Some(consumer) = step.consumers.attached(command.consumer, command.attachment) else { return Ok(Reply::Done) };
-    let (queue_id, held) = (consumer.row.queue, consumer.held.len());
+    let queue_id = consumer.row.queue;
+    let held = consumer.held.len();
     step.consumer_handler(queue_id).detach(command);
     if command.close {
         if held > REQUEUED_MAX {
@@ -125,7 +126,8 @@ pub fn set_credit(step: &mut Step<'_, impl Store>, command: &SetCredit) -> Apply
         consumer.reserved_leases(),
         command.credit as usize,
     )?;
-    let (queue_id, owns_queue) = (consumer.row.queue, consumer.row.exclusive_owner);
+    let queue_id = consumer.row.queue;
+    let owns_queue = consumer.row.exclusive_owner;
     step.consumer_handler(queue_id).set_credit(command);
     if command.cancel && !owns_queue && step.queues[queue_id].settings().amqp.is_some() {
         if is_abandoned(step.meta, &step.queues[queue_id]) {
@@ -141,7 +143,8 @@ pub fn set_credit(step: &mut Step<'_, impl Store>, command: &SetCredit) -> Apply
 /// Returns whether an auto-delete queue has lost its last consumer. An AMQP queue does not wait for cancelled consumers
 /// to settle their messages. A queue is kept if a pause has withheld its messages from that consumer.
 fn is_abandoned(meta: &Meta, queue: &Queue) -> bool {
-    let (settings, roster) = (queue.settings(), &queue.roster);
+    let settings = queue.settings();
+    let roster = &queue.roster;
     settings.auto_delete
         && (!meta.is_paused() || queue.message_count() == 0)
         && if settings.amqp.is_some() { roster.subscriber_count() == 0 } else { !roster.has_consumers() }
@@ -165,7 +168,9 @@ pub fn expire(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usiz
 /// Returns the number of messages requeued.
 fn close(step: &mut Step<'_, impl Store>, key: u64, limit: usize, mode: Requeue) -> StoreResult<usize> {
     let Some(consumer) = step.consumers.get(key) else { return Ok(0) };
-    let (queue_id, held, owns_queue) = (consumer.row.queue, consumer.held.len(), consumer.row.exclusive_owner);
+    let queue_id = consumer.row.queue;
+    let held = consumer.held.len();
+    let owns_queue = consumer.row.exclusive_owner;
     let was_cancelled = consumer.row.cancelled;
     requeue_leases(step, key, limit, mode)?;
     if held <= limit {
@@ -194,7 +199,8 @@ fn close(step: &mut Step<'_, impl Store>, key: u64, limit: usize, mode: Requeue)
 /// requeued according to `mode`. Other messages are requeued without counting a delivery attempt.
 fn requeue_leases(step: &mut Step<'_, impl Store>, key: u64, limit: usize, mode: Requeue) -> StoreResult<()> {
     let Some(consumer) = step.consumers.get(key) else { return Ok(()) };
-    let (queue_id, is_shared) = (consumer.row.queue, consumer.row.attempted_several);
+    let queue_id = consumer.row.queue;
+    let is_shared = consumer.row.attempted_several;
     for sequence in consumer.held.keys().copied().take(limit).collect::<Vec<_>>() {
         let Some(mut lease) = lease::end(step, queue_id, sequence, None)? else { continue };
         lease.is_shared = is_shared;

@@ -36,7 +36,8 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
         0 if !command.immediate && settings.is_quorum() && settings.returns_max().is_none() => Requeue::ToBack,
         delay_ms => Requeue::After(delay_ms),
     };
-    let (mut lost, oldest) = (Vec::new(), command.leases.iter().map(|lease| lease.token).min());
+    let mut lost = Vec::new();
+    let oldest = command.leases.iter().map(|lease| lease.token).min();
     for lease in &command.leases {
         let Some(mut row) = lease::end(step, queue_id, lease.sequence, Some(lease.token))? else {
             lost.push(*lease);

@@ -224,7 +224,8 @@ impl Conflicts {
             0 => u64::MAX,
             max_wait_ms => self.first_published_at_ms.saturating_add(max_wait_ms).max(old_ms).max(now_ms),
         };
-        let (due_ms, capped) = (requested_ms.min(latest_ms), latest_ms < requested_ms);
+        let due_ms = requested_ms.min(latest_ms);
+        let capped = latest_ms < requested_ms;
         // A message that stays due keeps its place, so that frequent updates cannot starve it behind a backlog.
         let due_ms = if due_ms == now_ms { old_ms.min(now_ms) } else { due_ms };
         match options.action() {
@@ -258,7 +259,8 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
     candidates.sort_by_key(|(sequence, _)| *sequence);
     candidates.dedup_by_key(|(sequence, _)| *sequence);
     // The messages with the same ID that must stay as they are, because one of the publishers lacks the permission.
-    let (mut conflicts, mut exempt) = (Conflicts::default(), Vec::new());
+    let mut conflicts = Conflicts::default();
+    let mut exempt = Vec::new();
     let mut has_current = false;
     for (sequence, id_row) in candidates {
         let has_same_id = |row: &Arc<MessageRecord>| row.content.message_id == identity.message_id;

@@ -141,7 +141,8 @@ fn record_death(message: &mut MessageRecord, mut death: Death, is_amqp: bool) {
         death.first_at_ms = before.first_at_ms;
         if is_amqp {
             // RabbitMQ keeps the route of the first occurrence.
-            (death.exchange, death.routing_key) = (before.exchange, before.routing_key);
+            death.exchange = before.exchange;
+            death.routing_key = before.routing_key;
             death.had_additional_keys = before.had_additional_keys;
         }
         // The removed history entry may have marked the point at which the message was moved. If so, preserve that

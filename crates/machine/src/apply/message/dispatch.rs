@@ -232,7 +232,8 @@ fn deliver(
     let Some(Consumer { row, held, .. }) = step.consumers.get(consumer) else { return };
     debug_assert!(held.len() < row.credit as usize && row.demand != Some(0), "a delivery needs credit and demand");
     debug_assert!(!ticket.alone || held.is_empty(), "a suspect needs an idle consumer");
-    let (attachment, demand) = (row.attachment, row.demand);
+    let attachment = row.attachment;
+    let demand = row.demand;
     // A prefetched message waits in the client for the earlier ones.
     let terms = Terms { consumer, timeout_ms: 0, is_shared: demand.is_none() && !held.is_empty() };
     let delivery = Delivery { message, ..step.lease_handler(queue_id).grant(terms, position, *ticket) };

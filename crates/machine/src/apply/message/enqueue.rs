@@ -47,7 +47,8 @@ impl Draft {
     /// Prepares a newly published message for storage.
     #[inline]
     pub fn published(message: PublishMessage, now_ms: u64) -> Draft {
-        let (due, body_bytes) = (Due::requested_by(&message), message.content.body.len() as u64);
+        let due = Due::requested_by(&message);
+        let body_bytes = message.content.body.len() as u64;
         let dedupe = match (message.dedupe_id.as_str(), message.unique) {
             ("", _) => DedupeKind::None,
             (_, true) => DedupeKind::Unique,
@@ -185,7 +186,8 @@ fn register(
     let overflows = draft.on_conflict.is_none()
         && queue.settings().dead_letters_rejected()
         && overflow::rejects_publish(queue, draft.load());
-    let (priority, row) = (draft.row.priority, &mut draft.row);
+    let priority = draft.row.priority;
+    let row = &mut draft.row;
     row.priority = queue.clamp_priority(priority).into();
     if let Some(amqp) = queue.settings().amqp {
         row.published_priority = if priority > row.priority { priority } else { 0 };

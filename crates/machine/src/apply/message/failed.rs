@@ -45,7 +45,8 @@ pub fn trim(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
 }
 
 fn drop_oldest(step: &mut Step<'_, impl Store>, queue_id: u64, limit: usize) -> StoreResult<()> {
-    let (queue, now_ms) = (&step.queues[queue_id], step.clock.elapsed_ms());
+    let queue = &step.queues[queue_id];
+    let now_ms = step.clock.elapsed_ms();
     let settings = queue.settings().failed;
     let from = key::message(queue_id, queue.failed.row().oldest_ms);
     let is_due = queue.failed.wait_ms(settings, now_ms) == Some(0) && !step.meta.is_paused();

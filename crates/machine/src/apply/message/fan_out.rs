@@ -86,7 +86,8 @@ fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, mut copy: Draft) -> 
     let is_forbidden = copy.on_conflict.is_some_and(OnConflict::needs_recall)
         && !step.recall_patterns.allows(copy.row.recall_pattern.as_deref(), &step.queues[queue_id].name);
     if is_late || is_forbidden {
-        (copy.on_conflict, copy.row.conflict_action) = (None, None);
+        copy.on_conflict = None;
+        copy.row.conflict_action = None;
     }
     copy
 }
@@ -141,7 +142,8 @@ pub fn store_batch(
     step.budget.charge_background(0, batch.len() + 1, body_bytes + row_bytes * batch.len().max(1));
     step.meta.count_copied(body_bytes + (row_bytes + COPY_OVERHEAD_BYTES) * batch.len());
     draft.share_body(step.store, step.meta, batch.len())?;
-    let (size, cost_before) = (draft.load(), step.budget.background);
+    let size = draft.load();
+    let cost_before = step.budget.background;
     for (done, (target, draft)) in batch.iter().zip(std::iter::repeat_n(draft, batch.len())).enumerate() {
         // Only conflict lookups add cost here, and their cost is not known in advance.
         if step.budget.background - cost_before >= BACKGROUND_COST_MAX {

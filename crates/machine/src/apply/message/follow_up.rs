@@ -55,7 +55,8 @@ pub fn retry_retained(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
         return Ok(());
     }
     // The extra message marks the start of the next batch.
-    let (mut batch, mut made_progress) = (retention::next_batch(step, RELEASE_STEP_MAX + 1)?.into_iter(), false);
+    let mut batch = retention::next_batch(step, RELEASE_STEP_MAX + 1)?.into_iter();
+    let mut made_progress = false;
     for departure in batch.by_ref().take(RELEASE_STEP_MAX) {
         let Departure { queue_id, sequence, .. } = departure;
         let progress = if step.queues.live(queue_id).is_some() { route(step, &departure)? } else { Progress::Blocked };

@@ -37,7 +37,8 @@ pub fn revoke(
     let missing = || corrupt(Table::Leases, format!("lease {sequence} of queue {queue_id} is missing"));
     let row = end(step, queue_id, sequence, None)?.ok_or_else(missing)?;
     if let Some(consumer) = step.consumers.get(row.consumer).filter(|it| it.is_attached()) {
-        let (attachment, lease) = (consumer.row.attachment, Lease { sequence, token: row.token });
+        let attachment = consumer.row.attachment;
+        let lease = Lease { sequence, token: row.token };
         step.emit(Effect::Revoked { consumer: row.consumer, attachment, lease, reason });
     }
     Ok(row)

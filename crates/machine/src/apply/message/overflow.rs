@@ -31,7 +31,8 @@ pub fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMe
 
 /// Evicts as much as the overflow policy allows for a published message.
 pub fn make_room(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<()> {
-    let (queue, size) = (&step.queues[queue_id], Load::from(&message.content));
+    let queue = &step.queues[queue_id];
+    let size = Load::from(&message.content);
     if !queue.settings().trims_front() && queue.can_ever_fit(size) {
         evict_for(step, queue_id, size, message.priority)?;
     }
@@ -40,7 +41,8 @@ pub fn make_room(step: &mut Step<'_, impl Store>, queue_id: u64, message: &Publi
 
 /// Returns whether a published message fits, or evictions would make room for it.
 pub fn accepts(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
-    let (queue, size) = (&step.queues[queue_id], Load::from(&message.content));
+    let queue = &step.queues[queue_id];
+    let size = Load::from(&message.content);
     if queue.settings().trims_front() {
         // Only ready messages can be trimmed.
         return Ok(queue.counts().ready > 0 || queue.fits(Load::default(), Load::default()));
@@ -52,7 +54,8 @@ pub fn accepts(step: &mut Step<'_, impl Store>, queue_id: u64, message: &Publish
     if !can_evict || !queue.can_ever_fit(size) {
         return Ok(false);
     }
-    let (needed, priority) = (queue.shortfall(size), queue.clamp_priority(message.priority));
+    let needed = queue.shortfall(size);
+    let priority = queue.clamp_priority(message.priority);
     if Load::single(0, 0).covers(needed) || preview_evictions(step, queue_id, priority, FEW_EVICTIONS)?.covers(needed) {
         return Ok(true);
     }

@@ -36,10 +36,12 @@ pub fn requeue(
     mode: Requeue,
     failure: HistoryEvent,
 ) -> StoreResult<()> {
-    let (now_ms, mut ticket) = (step.clock.now_ms(), lease.ticket);
+    let now_ms = step.clock.now_ms();
+    let mut ticket = lease.ticket;
     let queue = step.queues.modify(queue_id);
     queue.totals.returned += 1;
-    let (mut event, mut is_exhausted) = (failure, false);
+    let mut event = failure;
+    let mut is_exhausted = false;
     if let Some(holder) = step.consumers.get(lease.consumer).filter(|_| event.worker.is_empty()) {
         event.worker.clone_from(&holder.row.worker);
     }
@@ -109,7 +111,8 @@ fn use_attempt(
     let attempt = ticket.attempt();
     let is_last = returns_max.is_some_and(|max| attempt > max);
     if is_last && is_shared && !ticket.alone {
-        (ticket.alone, ticket.requeued) = (true, ticket.requeued.saturating_add(1));
+        ticket.alone = true;
+        ticket.requeued = ticket.requeued.saturating_add(1);
         return false;
     }
     ticket.delivery_count = attempt;

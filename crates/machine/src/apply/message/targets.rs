@@ -45,7 +45,8 @@ impl Routes<'_> {
         content: &Content,
         budget: &mut usize,
     ) -> Result<Targets, Refusal> {
-        let (pending_ms, mut targets) = (pending_delay_ms(content), Targets::default());
+        let pending_ms = pending_delay_ms(content);
+        let mut targets = Targets::default();
         let hold = |delayed_exchange: &str| {
             targets.delay_ms = Some(pending_ms?);
             let queue_id = self.queues.holding_queue(delayed_exchange);

@@ -19,8 +19,8 @@ pub fn superseded_by(
     row: &MessageRecord,
     version: u64,
 ) -> StoreResult<Option<String>> {
-    let (arrival, mut bytes_read) =
-        (Arrival { queue: &step.queues[queue_id], row, version, now_ms: step.clock.now_ms() }, 0);
+    let arrival = Arrival { queue: &step.queues[queue_id], row, version, now_ms: step.clock.now_ms() };
+    let mut bytes_read = 0;
     let publisher = arrival.superseded_by(step.store, step.recall_patterns, &mut bytes_read)?;
     step.budget.charge_background(0, 0, bytes_read as usize);
     Ok(publisher)

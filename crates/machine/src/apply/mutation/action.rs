@@ -172,8 +172,10 @@ fn move_to(
         death.moved = true;
     }
     // Restore the original exchange and routing key, in case the message is dead-lettered again.
-    if let Some(death) = row.failure().filter(|it| it.queue == step.queues[target].name && !it.exchange.is_empty()) {
-        (row.exchange, row.routing_key) = (death.exchange.clone(), death.routing_key.clone());
+    let death = row.failure().filter(|it| it.queue == step.queues[target].name && !it.exchange.is_empty());
+    if let Some(death) = death.cloned() {
+        row.exchange = death.exchange;
+        row.routing_key = death.routing_key;
     }
     row.leave(queue_id, position.sequence, &Ticket { zero_ttl: false, ..*ticket }, false);
     let dedupe_id = std::mem::take(&mut row.dedupe_id);

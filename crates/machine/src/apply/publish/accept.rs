@@ -38,7 +38,8 @@ pub fn all(
     messages: Vec<PublishMessage>,
     limits: Limits,
 ) -> ApplyResult<Vec<PublishResult>> {
-    let (routes, now_ms) = (route::all(step, &messages)?, step.clock.now_ms());
+    let routes = route::all(step, &messages)?;
+    let now_ms = step.clock.now_ms();
     let mut results = Vec::with_capacity(messages.len());
     step.budget.long_previews = 0;
     for (message, route) in messages.into_iter().zip(routes) {
@@ -78,7 +79,8 @@ fn store_routed(
     mut limits: Limits,
 ) -> StoreResult<PublishResult> {
     let route = held_original(step, &message, &route)?.map_or(route, Route::Held);
-    let (mut copies, mut targets) = (Vec::new(), Vec::new());
+    let mut copies = Vec::new();
+    let mut targets = Vec::new();
     for queue_id in route.queues() {
         let queue = step.queues.modify(queue_id);
         let is_index_full = !message.dedupe_id.is_empty() && queue.dedupe.count() >= DEDUPE_ENTRIES_MAX;
@@ -157,7 +159,8 @@ fn fits_without_eviction(
     if !step.queues[queue_id].settings().has_limit() {
         return Ok(Some(true));
     }
-    let (growth, queue) = (growth(step, queue_id, message)?, &step.queues[queue_id]);
+    let growth = growth(step, queue_id, message)?;
+    let queue = &step.queues[queue_id];
     Ok(growth.map(|growth| growth.bytes == 0 || queue.settings().trims_front() || queue.fits(growth, Load::default())))
 }
 
@@ -188,13 +191,15 @@ fn store_copies(
     let mut draft = Draft::published(message, step.clock.now_ms());
     draft.routes_due = matches!(route, Route::Held(_));
     if let Some(primary_key) = primary_key {
-        (draft.row.routing_key, draft.row.additional_keys) = (primary_key, keys);
+        draft.row.routing_key = primary_key;
+        draft.row.additional_keys = keys;
     }
     draft.share_body(step.store, step.meta, queues.len())?;
     std::iter::repeat_n(draft, queues.len())
         .zip(queues)
         .map(|(mut draft, queue_id)| {
-            let (pattern, queue) = (draft.row.recall_pattern.as_deref(), &step.queues[queue_id].name);
+            let pattern = draft.row.recall_pattern.as_deref();
+            let queue = &step.queues[queue_id].name;
             draft.on_conflict = step.recall_patterns.permitted(draft.on_conflict, pattern, queue);
             let (sequence, conflict) = conflict::store(step, queue_id, draft.addressed_to(queue_id, targets))?;
             Ok(Placement { queue_id, sequence, is_duplicate: false, conflict })

@@ -54,7 +54,8 @@ pub fn all(step: &mut Step<'_, impl Store>, messages: &[PublishMessage]) -> Resu
     if copies > WIDE_COPIES_MAX && are_wide(&routes) {
         return Err(Refusal::TooManyCopies { copies, limit: WIDE_COPIES_MAX });
     }
-    let (mut additional, mut bytes) = (0, 0);
+    let mut additional = 0;
+    let mut bytes = 0;
     for (message, route) in messages.iter().zip(&routes).filter(|(_, route)| route.len() > 1) {
         additional += route.len() - 1;
         let keys = message.stored_keys();

@@ -44,7 +44,8 @@ pub fn run(
         }
     }
     for (queue_id, incoming) in incoming {
-        let (queue, leaving) = (&step.queues[queue_id], leaving.get(&queue_id).copied().unwrap_or_default());
+        let queue = &step.queues[queue_id];
+        let leaving = leaving.get(&queue_id).copied().unwrap_or_default();
         // Only the `Reject` policy can fail the transaction. The other overflow policies make room by evicting
         // messages.
         if queue.settings().overflow() == Overflow::Reject && !queue.fits(incoming, leaving) {

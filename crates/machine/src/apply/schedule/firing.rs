@@ -133,7 +133,8 @@ fn attempt(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, late_ms: u64) 
     } else {
         return run(step, id, due_ms);
     };
-    let (fired_ms, problem) = (step.clock.now_ms(), problem.into());
+    let fired_ms = step.clock.now_ms();
+    let problem = problem.into();
     report(step, id, FiringRecord { due_ms, fired_ms, problem, skipped: true, ..FiringRecord::default() });
     Ok(if is_missed { Attempt::Missed } else { Attempt::Done })
 }
@@ -155,7 +156,8 @@ fn run(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResult<Att
 /// manually.
 pub fn fire(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResult<FiringRecord> {
     let message = firing_message(step.schedules[id].row(), due_ms);
-    let (body_bytes, copy_bytes) = (message.content.body.len(), message.content.copy_bytes());
+    let body_bytes = message.content.body.len();
+    let copy_bytes = message.content.copy_bytes();
     let routing_before = step.budget.routing;
     let mut firing = FiringRecord { due_ms, fired_ms: step.clock.now_ms(), ..FiringRecord::default() };
     let published = accept::all(step, vec![message], Limits::Enforce).map(|mut results| results.pop());

@@ -43,7 +43,8 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
             step.store.delete(Table::Messages, &row_key);
             clean_up_message(step, queue_id, sequence, &message)?;
             let queue = step.queues.modify(queue_id);
-            (queue.cleaned_due_ms, queue.cleaned_below) = (due_ms, sequence + 1);
+            queue.cleaned_due_ms = due_ms;
+            queue.cleaned_below = sequence + 1;
         }
     }
     Ok(())
@@ -52,7 +53,8 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
 /// Deletes a batch of an empty queue's history, and then the queue itself if no history remains. Returns the number of
 /// history pages deleted.
 fn clean_up_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<usize> {
-    let (queue, disabled) = (step.queues.modify(queue_id), HistorySettings { disabled: true, ..Default::default() });
+    let queue = step.queues.modify(queue_id);
+    let disabled = HistorySettings { disabled: true, ..Default::default() };
     let deleted = queue.history.trim(step.store, step.timers, step.clock, disabled)?;
     if queue.history.row().bytes == 0 {
         Timers::cancel_window(step.store, queue.throttle_timer())?;
@@ -79,13 +81,15 @@ fn clean_up_message(
     if message.is_tracked {
         versions::untrack(step.store, step.meta, key::hash(&message.content.message_id))?;
     }
-    let (store, message_key) = (&mut *step.store, key::message(queue_id, sequence));
+    let store = &mut *step.store;
+    let message_key = key::message(queue_id, sequence);
     let place: Option<PlaceRecord> = store.get_record(Table::Places, &message_key)?;
     if place.is_some() {
         store.delete(Table::Places, &message_key);
     }
     let (due_at_ms, expires_at_ms) = message.current_times(place);
-    let (position, priority) = (Position { due_at_ms, sequence }, key::priority(message.priority));
+    let position = Position { due_at_ms, sequence };
+    let priority = key::priority(message.priority);
     store.delete_if_present(Table::Ready, &key::ready(queue_id, priority, position))?;
     // A parked message has no expiry timer, and a write-once row must not be deleted twice.
     if parked.is_none() {

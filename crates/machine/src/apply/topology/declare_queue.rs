@@ -26,7 +26,8 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
     if declarations_conflict(&queue.declared_with, &command.declared_with) {
         return Err(other_kind(queue, &command.declared_with).into());
     }
-    let (id, version) = (queue.id, queue.version());
+    let id = queue.id;
+    let version = queue.version();
     let order = match command.settings.amqp {
         None => command.version.cmp(&version),
         // AMQP has no versions, so a declaration that differs from a versioned queue comes from an older deployment.
@@ -67,7 +68,8 @@ pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue,
     if settings.push.is_some() {
         step.quotas.check(&account, Resource::PushQueues, 1)?;
     }
-    let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
+    let id = step.meta.next(Counter::Queue);
+    let created_at_ms = step.clock.now_ms();
     let history = HistoryRecord { since_ms: created_at_ms, is_complete: true, ..HistoryRecord::default() };
     let row = QueueRecord {
         name,
@@ -119,7 +121,8 @@ fn raise_version(
     let settings = with_explicit_failed(queue, command.settings.clone());
     let has_amqp_default = queue.version() == 0 && queue.own_settings().failed.is_none();
     let previous = if has_amqp_default { declared.clone() } else { with_explicit_failed(queue, declared.clone()) };
-    let (own, mut changed) = (queue.own_settings(), previous.differences(&settings));
+    let own = queue.own_settings();
+    let mut changed = previous.differences(&settings);
     // `failed` and `dead_letter` are alternatives, so declaring one of them undoes an update of the other.
     if changed.contains(&"dead_letter") && settings.dead_letter.is_some() {
         changed.push("failed");
@@ -247,7 +250,8 @@ fn replace_settings(
     if queue.settings().failed != before.failed {
         queue.failed.on_settings_changed(step.clock, before.failed);
     }
-    let (old, new) = (before.history.unwrap_or_default(), queue.history_settings());
+    let old = before.history.unwrap_or_default();
+    let new = queue.history_settings();
     if old.disabled != new.disabled || new.all_messages && !old.all_messages {
         queue.history.mark_incomplete(step.clock.now_ms());
     }

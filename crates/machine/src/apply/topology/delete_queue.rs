@@ -18,7 +18,9 @@ const SPACE_CHECK_INTERVAL_MS: u64 = 1000;
 /// Deletes a queue if the command's preconditions, such as `if_empty`, are met.
 pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteQueue) -> ApplyResult {
     let queue = &step.queues[step.queues.resolve(&command.queue)?];
-    let (id, messages, consumers) = (queue.id, queue.message_count(), queue.roster.reported_count());
+    let id = queue.id;
+    let messages = queue.message_count();
+    let consumers = queue.roster.reported_count();
     let waiting = messages - queue.leases.count();
     if command.if_empty && messages > 0 {
         return Err(Refusal::QueueNotEmpty { queue: command.queue, messages }.into());
@@ -47,7 +49,8 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteQueue) -> ApplyRes
 pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
     let Some(Queue { name, .. }) = step.queues.live(queue_id) else { return Ok(()) };
     let is_target = step.queues.is_dead_letter_target(name) || step.schedules.targeting(Some(name)).next().is_some();
-    let (queue, elapsed_ms) = (step.queues.modify(queue_id), step.clock.elapsed_ms());
+    let queue = step.queues.modify(queue_id);
+    let elapsed_ms = step.clock.elapsed_ms();
     let last_activity_ms = queue.on_idle_timer_fired();
     // A queue with an open session is not idle. Closing the session restarts the idle timer. If the session owns the
     // queue exclusively, closing it deletes the queue instead.

@@ -83,7 +83,8 @@ pub fn apply_to_queue(step: &mut Step<'_, impl Store>, id: u64) {
     if queue.kind() != QueueKind::Ordinary || queue.name.starts_with(REPLY_QUEUE_PREFIX) {
         return;
     }
-    let (own, kind) = (queue.own_settings(), queue_type::of(queue));
+    let own = queue.own_settings();
+    let kind = queue_type::of(queue);
     let regular = step.policies.for_queue(&queue.name, kind, false);
     let operator = step.policies.for_queue(&queue.name, kind, true);
     let applied = regular.or(operator).is_some().then(|| AppliedPolicies {

@@ -163,7 +163,8 @@ fn a_plus_requires_both_day_fields() {
 
 /// Generates a realistic cron field that is valid in both our parser and the reference implementation.
 fn list(field: Field) -> BoxedStrategy<String> {
-    let (min, max) = (field.min(), field.max());
+    let min = field.min();
+    let max = field.max();
     let step = 2..field.size().max(3);
     let range = (min..=max, min..=max).prop_map(|(one, other)| (one.min(other), one.max(other)));
     let plain = prop_oneof![

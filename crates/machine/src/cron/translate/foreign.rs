@@ -14,7 +14,12 @@ pub fn translate(text: &str, dialect: CronDialect) -> Result<CronTranslation, Cr
     let words = fields(text, dialect)?;
     let [seconds, minutes, hours, dates, months, weekdays] =
         FIELDS.map(|field| foreign_field::parse(dialect, field, words[field as usize]));
-    let (seconds, minutes, hours, dates, months, weekdays) = (seconds?, minutes?, hours?, dates?, months?, weekdays?);
+    let seconds = seconds?;
+    let minutes = minutes?;
+    let hours = hours?;
+    let dates = dates?;
+    let months = months?;
+    let weekdays = weekdays?;
     let [.., dates_word, _, weekdays_word] = words;
     let (dates_text, weekdays_text) = if needs_both_days(dialect, dates_word, weekdays_word)? {
         both_days(&dates, &weekdays)

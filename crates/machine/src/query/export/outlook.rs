@@ -125,8 +125,9 @@ impl<'a> Outlook<'a> {
     fn has_successor(&mut self, store: &impl StoreRead, sequence: u64, bytes_read: &mut u64) -> StoreResult<bool> {
         let successor = self.queue.leases.get(sequence).map_or(0, |lease| lease.successor);
         let successor = if successor == 0 { None } else { self.read(store, successor, bytes_read)? };
-        Ok(successor.filter(|it| self.is_viable(it)).is_some_and(|it| {
-            !it.found.state.is_parked() && self.patterns.allows(it.row.recall_pattern.as_deref(), &self.queue.name)
+        Ok(successor.filter(|it| self.is_viable(it)).is_some_and(|version| {
+            !version.found.state.is_parked()
+                && self.patterns.allows(version.row.recall_pattern.as_deref(), &self.queue.name)
         }))
     }
 

@@ -44,7 +44,8 @@ impl Search {
         store: &impl StoreRead,
         allows: impl FnMut(&str, bool) -> bool,
     ) -> StoreResult<()> {
-        let (queues, last_sequence) = (&machine.state.queues, machine.state.meta.row().last_sequence);
+        let queues = &machine.state.queues;
+        let last_sequence = machine.state.meta.row().last_sequence;
         if queues.any_deferred() {
             if self.catch_up_waits < CATCH_UP_WAITS_MAX {
                 self.catch_up_waits += 1;
@@ -66,7 +67,8 @@ impl Search {
         self.catch_up_passes += 1;
         self.counted.end_pass();
         self.add_new_queues(machine, allows);
-        let (mut grown, mut added) = (Vec::new(), 0);
+        let mut grown = Vec::new();
+        let mut added = 0;
         let watches_replacements = self.watches_replacements();
         for (&id, published) in &mut self.published {
             let Some(queue) = queues.live(id) else { continue };

@@ -52,7 +52,8 @@ impl Counted {
 
     /// Traces a record that is newer than `last_sequence`, the highest sequence number at the start of the search.
     pub fn trace(&mut self, at: RecordKey, record: &MessageRecord, last_sequence: u64) -> Verdict {
-        let (version, parent) = (record.version, parent_of(record));
+        let version = record.version;
+        let parent = parent_of(record);
         let first_mark = self.earlier.range((version, Mark::All)..).next().filter(|it| it.0 == version).map(|it| it.1);
         if first_mark == Some(Mark::All) {
             return Verdict::Counted;

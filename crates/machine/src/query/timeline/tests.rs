@@ -80,7 +80,8 @@ proptest! {
         (offset_ms, percent) in (1000 * HOUR_MS..9000 * HOUR_MS, 1..=100_u64),
         picks in prop::collection::vec((any::<prop::sample::Index>(), 0..1000_u64), 0..200),
     ) {
-        let (from_ms, span_ms) = (NOW_MS + offset_ms, span_hours_max * HOUR_MS * percent / 100);
+        let from_ms = NOW_MS + offset_ms;
+        let span_ms = span_hours_max * HOUR_MS * percent / 100;
         let periods = periods(from_ms..from_ms + span_ms, unit, zone);
         let mut times = Vec::new();
         for (index, permille) in picks {

@@ -94,7 +94,8 @@ impl<'a, S: StoreRead> Tally<'a, S> {
     fn read_group(&self, id: u64) -> StoreResult<Group> {
         let row: GroupRecord =
             self.store.get_record(Table::Groups, &key::group(self.queue.id, id))?.unwrap_or_default();
-        let (settings, ready) = (self.queue.settings(), row.lanes.iter().map(|lane| lane.count).sum::<u64>());
+        let settings = self.queue.settings();
+        let ready = row.lanes.iter().map(|lane| lane.count).sum::<u64>();
         let occupant = (row.current != 0 && row.retry.is_none()).then_some(row.current);
         let slots = u64::from(settings.group_concurrency_max.max(1).saturating_sub(row.leased));
         let wanted = ready.min(slots.saturating_sub(occupant.is_some().into()));

@@ -65,7 +65,12 @@ struct Sample {
 
 /// Adds the scheduled and held messages to `tally`.
 pub(super) fn count(tally: &mut Tally<'_, impl StoreRead>) -> StoreResult<()> {
-    let (patterns, jobs, releases, rows, arrivals, rivals) = Default::default();
+    let patterns = Default::default();
+    let jobs = Default::default();
+    let releases = Default::default();
+    let rows = Default::default();
+    let arrivals = Default::default();
+    let rivals = Default::default();
     let mut upcoming = Upcoming { tally, patterns, jobs, releases, rows, arrivals, rivals };
     let samples = [upcoming.sample_held()?, upcoming.sample_scheduled()?];
     while let Some((release, sequence)) = upcoming.releases.pop_first() {
@@ -83,7 +88,8 @@ impl Job {
     fn scheduled(queue: &Queue, position: Position, ticket: Ticket) -> Job {
         // Held messages are released before all others with the same due time.
         let turn = if ticket.routes_due { 0 } else { queue.id };
-        let (sequence, release) = (position.sequence, Timer::release(turn, position.ranked(ticket.rank_offset)));
+        let sequence = position.sequence;
+        let release = Timer::release(turn, position.ranked(ticket.rank_offset));
         Job { sequence, ticket, release, stage: Stage::Scheduled, is_successor: queue.leases.is_successor(sequence) }
     }
 
@@ -96,7 +102,9 @@ impl Job {
 impl<S: StoreRead> Upcoming<'_, '_, S> {
     fn sample_held(&mut self) -> StoreResult<Sample> {
         let Tally { state, store, queue, .. } = *self.tally;
-        let (upstream, until_ms, mut sample) = (state.contents(queue.id), self.tally.until_ms(), Sample::default());
+        let upstream = state.contents(queue.id);
+        let until_ms = self.tally.until_ms();
+        let mut sample = Sample::default();
         let needs_sample =
             |holding: &Queue| queue.newest_version() != 0 || holding.newest_version() != 0 || holding.conditional() > 0;
         let count = HeldCount::visiting(store, upstream, 0..until_ms, needs_sample, |held, bytes_read| {
@@ -191,7 +199,9 @@ impl<S: StoreRead> Upcoming<'_, '_, S> {
 
     /// Predicts the outcome of a conflict. The promise test compares it with that of `apply::message::conflict`.
     fn arrive(&mut self, mut job: Job, is_superseded: bool) -> StoreResult<()> {
-        let (queue, now_ms, row) = (self.tally.queue, job.release.at_ms, Arc::clone(&self.rows[&job.sequence]));
+        let queue = self.tally.queue;
+        let now_ms = job.release.at_ms;
+        let row = Arc::clone(&self.rows[&job.sequence]);
         self.jobs.remove(&job.sequence);
         let rivals = self.rivals.get(&job.ticket.message_id).into_iter().flatten();
         let mut rivals: Vec<Job> = rivals.filter_map(|sequence| self.jobs.get(sequence).copied()).collect();

@@ -39,7 +39,8 @@ impl Positions {
         if producer.position.is_empty() {
             return Ok(());
         }
-        let ((user, id), stored) = (split_producer_id(&producer.producer_id), self.get(&producer.producer_id));
+        let (user, id) = split_producer_id(&producer.producer_id);
+        let stored = self.get(&producer.producer_id);
         if !producer.previous_position.is_empty() && stored != Some(&producer.previous_position) {
             return Err(Refusal::PositionMismatch { producer_id: id.to_owned() });
         }

@@ -110,7 +110,8 @@ impl DueRows {
     }
 
     fn set_watermark(&mut self, position: Position) {
-        (self.row.watermark_ms, self.row.watermark_sequence) = (position.due_at_ms, position.sequence);
+        self.row.watermark_ms = position.due_at_ms;
+        self.row.watermark_sequence = position.sequence;
     }
 
     #[inline]

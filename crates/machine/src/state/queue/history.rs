@@ -58,7 +58,8 @@ impl History {
 
     /// Records that events up to `now_ms` may be missing.
     pub fn mark_incomplete(&mut self, now_ms: u64) {
-        (self.row.since_ms, self.row.is_complete) = (self.row.since_ms.max(now_ms), false);
+        self.row.since_ms = self.row.since_ms.max(now_ms);
+        self.row.is_complete = false;
     }
 
     /// Writes the events of the current log entry, and deletes old pages to make room for them.
@@ -106,7 +107,8 @@ impl History {
     ) -> StoreResult<usize> {
         Timers::cancel_window(store, self.timer())?;
         self.row.timer_ms = 0;
-        let (retention_ms, mut deleted) = (settings.effective_retention_ms(), 0);
+        let retention_ms = settings.effective_retention_ms();
+        let mut deleted = 0;
         while let Some(page) = self.oldest(store)? {
             let left_ms = page.elapsed_ms.saturating_add(retention_ms).saturating_sub(clock.elapsed_ms());
             let is_kept = left_ms > 0 && self.row.bytes <= settings.effective_bytes_max();
@@ -271,14 +273,16 @@ fn stored_bytes(page: &HistoryPageRecord) -> u64 {
 
 fn encode_page(events: &[HistoryEvent], clock: &Clock) -> HistoryPageRecord {
     let mut fingerprints = Vec::with_capacity(2 * events.len());
-    let (mut encoded, mut previous) = (Vec::with_capacity(events.iter().map(estimated_bytes).sum()), 0);
+    let mut encoded = Vec::with_capacity(events.iter().map(estimated_bytes).sum());
+    let mut previous = 0;
     for event in events {
         if std::mem::replace(&mut previous, event.sequence) != event.sequence {
             fingerprints.extend([event.sequence, event.message_id_hash].map(fingerprint));
         }
         encode_event(event, &mut encoded);
     }
-    let (fingerprints, events) = (Bytes::from(fingerprints.into_flattened()), Bytes::from(encoded));
+    let fingerprints = Bytes::from(fingerprints.into_flattened());
+    let events = Bytes::from(encoded);
     HistoryPageRecord { at_ms: clock.now_ms(), elapsed_ms: clock.elapsed_ms(), fingerprints, events }
 }
 

@@ -22,7 +22,8 @@ impl<V: Decodable + Copy + Into<Value>> Lanes<V> {
     pub fn restore(table: Table, queue: u64, records: &[LaneRecord], end: Position) -> Self {
         let lanes = records.iter().filter(|record| record.table == table as u32).map(|record| {
             let head = Position { due_at_ms: record.head_due_at_ms, sequence: record.head_sequence };
-            let (priority, cache) = (key::priority(record.priority), IndexHead::starting_at(head));
+            let priority = key::priority(record.priority);
+            let cache = IndexHead::starting_at(head);
             (Reverse(priority), Lane { table, queue, priority, count: record.count, head, end, cache })
         });
         Lanes { table, queue, by_priority: lanes.collect() }

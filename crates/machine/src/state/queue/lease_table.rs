@@ -93,7 +93,8 @@ impl LeaseTable {
                 RunSlot { run: *run, index: leases.push(lease) }
             }
             last => {
-                let (run, mut leases) = (last.map_or(0, |(run, _)| run + 1), LeaseRun::default());
+                let run = last.map_or(0, |(run, _)| run + 1);
+                let mut leases = LeaseRun::default();
                 let index = leases.push(lease);
                 self.runs.insert(run, leases);
                 self.first_new.get_or_insert(run);
@@ -127,7 +128,8 @@ impl LeaseTable {
 
     /// Writes the runs that the current log entry has changed.
     pub(in crate::state) fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
-        let (mut changed, first_new) = (std::mem::take(&mut self.changed), self.first_new.take());
+        let mut changed = std::mem::take(&mut self.changed);
+        let first_new = self.first_new.take();
         changed.sort_unstable();
         changed.dedup();
         for run in changed {
@@ -175,7 +177,8 @@ mod tests {
 
     #[test]
     fn a_long_lease_does_not_keep_its_whole_run_in_memory() {
-        let (mut table, mut store) = (LeaseTable::new(1), MemoryStore::default());
+        let mut table = LeaseTable::new(1);
+        let mut store = MemoryStore::default();
         (0..2000).for_each(|sequence| table.insert(LeaseRecord { sequence, ..LeaseRecord::default() }));
         for sequence in (0..2000).filter(|sequence| sequence % 600 != 7) {
             table.flush(&mut store).unwrap();

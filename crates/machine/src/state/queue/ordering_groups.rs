@@ -37,7 +37,8 @@ impl<S: Store> OrderingGroups<'_, S> {
 
     /// Adds a ready message.
     pub fn insert(&mut self, position: Position, ticket: Ticket) -> StoreResult<()> {
-        let (mut group, new) = (self.read(ticket.group)?, member(position, &ticket));
+        let mut group = self.read(ticket.group)?;
+        let new = member(position, &ticket);
         self.queue.ready.insert_waiting(self.store, position, ticket);
         self.store.put(Table::GroupMembers, &self.member_key(ticket.group, &new), new);
         if ticket.resumes_group && !ticket.was_delivered() && self.is_vacant(ticket.group, &group) {
@@ -46,7 +47,8 @@ impl<S: Store> OrderingGroups<'_, S> {
         let number = std::mem::take(&mut self.queue.ready.inherited_number);
         match lane_of(&mut group, new.priority) {
             Some(lane) => {
-                (lane.first, lane.count) = (std::cmp::min_by_key(lane.first, new, member_position), lane.count + 1)
+                lane.first = std::cmp::min_by_key(lane.first, new, member_position);
+                lane.count += 1;
             }
             None => group.lanes.push(GroupLaneRecord { first: new, count: 1, number }),
         }
@@ -157,7 +159,8 @@ impl<S: Store> OrderingGroups<'_, S> {
 
     /// Deletes the rows of a ready message, and returns its group for the caller to update.
     fn without(&mut self, position: Position, ticket: &Ticket) -> StoreResult<GroupRecord> {
-        let (mut group, old) = (self.read(ticket.group)?, member(position, ticket));
+        let mut group = self.read(ticket.group)?;
+        let old = member(position, ticket);
         let old_key = self.member_key(ticket.group, &old);
         self.queue.ready.remove_waiting(self.store, position, ticket);
         self.store.delete(Table::GroupMembers, &old_key);
@@ -206,7 +209,8 @@ impl<S: Store> OrderingGroups<'_, S> {
     /// Recomputes a group's turn, deliverable messages and timer, and stores the group.
     fn update(&mut self, id: u64, mut group: GroupRecord) -> StoreResult<()> {
         let ready = group.lanes.iter().map(|lane| lane.count).fold(0, u64::saturating_add);
-        let (wanted, tokens) = (ready.min(self.free_slots(id, &group)), self.tokens(id, &group));
+        let wanted = ready.min(self.free_slots(id, &group));
+        let tokens = self.tokens(id, &group);
         let deliverable = wanted.min(tokens);
         self.queue.ready.replace_deliverable(std::mem::replace(&mut group.deliverable, deliverable), deliverable);
         let turn = if deliverable > 0 { self.next_turn(id, &mut group) } else { None };
@@ -227,7 +231,8 @@ impl<S: Store> OrderingGroups<'_, S> {
     }
 
     fn next_turn(&mut self, id: u64, group: &mut GroupRecord) -> Option<TurnRecord> {
-        let (settings, firsts) = (self.queue.settings(), group.lanes.iter().map(|lane| lane.first));
+        let settings = self.queue.settings();
+        let firsts = group.lanes.iter().map(|lane| lane.first);
         let next = group.retry.or_else(|| firsts.min_by_key(|first| delivery_order(settings, first)))?;
         let lane = lane_of(group, next.priority)?;
         if !settings.round_robin {
@@ -244,7 +249,8 @@ impl<S: Store> OrderingGroups<'_, S> {
         let limited = group.bucket.zip(self.queue.settings().group_rate_limit);
         let wait_ms = limited.map_or(0, |(bucket, limit)| bucket.wait_for_ms(tokens, limit, self.clock.elapsed_ms()));
         if wait_ms == 0 {
-            (group.bucket, group.timer_ms) = (None, 0);
+            group.bucket = None;
+            group.timer_ms = 0;
             return Timers::cancel_window(self.store, timer);
         }
         group.timer_ms = self.timers.wake_within(self.store, self.clock, timer, wait_ms)?;
@@ -263,7 +269,8 @@ impl<S: Store> OrderingGroups<'_, S> {
 /// Returns the ranks of the ready messages that a group could start now. Reads about `limit` rows at most.
 pub fn deliverable_ranks(store: &impl StoreRead, queue: &Queue, id: u64, limit: usize) -> StoreResult<Vec<u64>> {
     let group: GroupRecord = store.get_record(Table::Groups, &key::group(queue.id, id))?.unwrap_or_default();
-    let (deliverable, mut members) = (group.deliverable as usize, Vec::<MemberRecord>::new());
+    let deliverable = group.deliverable as usize;
+    let mut members = Vec::<MemberRecord>::new();
     for GroupLaneRecord { first, .. } in &group.lanes {
         let [from, to] = [member_position(first), Position::MAX]
             .map(|at| key::member(queue.id, id, key::priority(first.priority), at));

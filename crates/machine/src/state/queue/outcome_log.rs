@@ -46,7 +46,8 @@ impl OutcomeLog {
     /// Appends a message outcome to the current chunk, and stores the chunk if it is now full. Call
     /// [`write`](Self::write) to store a partially filled chunk.
     pub(super) fn append(&mut self, store: &mut impl Store, queue_id: u64, ending: EndingRecord) -> StoreResult<()> {
-        let (row, place) = (self.appended / ENDINGS_PER_ROW, self.appended % ENDINGS_PER_ROW);
+        let row = self.appended / ENDINGS_PER_ROW;
+        let place = self.appended % ENDINGS_PER_ROW;
         let mut tail = match self.tail.take() {
             Some(tail) => tail,
             None if place == 0 => Vec::new(),

@@ -158,7 +158,8 @@ impl Schedule {
 
     /// Pauses or resumes the schedule. The caller must then call `ScheduleHandler::plan` to update the next due time.
     pub fn set_paused(&mut self, paused: bool) {
-        (self.row.paused, self.row.misfires) = (paused, 0);
+        self.row.paused = paused;
+        self.row.misfires = 0;
         if paused {
             self.row.held.clear();
         }
@@ -262,7 +263,8 @@ impl Schedule {
     /// date.
     pub(super) fn apply_rewind(&mut self, clock: &Clock) -> bool {
         let Some(due_ms) = self.due_after_rewind(clock) else { return false };
-        (self.row.next_due_ms, self.row.planned_in) = (due_ms, clock.epoch());
+        self.row.next_due_ms = due_ms;
+        self.row.planned_in = clock.epoch();
         true
     }
 

@@ -73,7 +73,8 @@ impl Catalog {
     pub(crate) fn restore(&mut self, id: u64, value: Value) -> StoreResult<()> {
         if id == HEADER_ROW {
             let row: CatalogRecord = decode(Table::Catalog, value)?;
-            (self.last_group, self.draining) = (row.last_group, row.draining.into_iter().collect());
+            self.last_group = row.last_group;
+            self.draining = row.draining.into_iter().collect();
             self.skipped = row.skipped;
             return Ok(());
         }
@@ -155,7 +156,8 @@ impl Catalog {
             // Increment the placement epoch so that it is not 0. At epoch 0, the nodes would treat the namespace as new
             // and bootstrap it with no data.
             let epoch = row.epoch.saturating_add(1);
-            let (joining, leaving) = Default::default();
+            let joining = Default::default();
+            let leaving = Default::default();
             self.put(store, NamespaceRecord { nodes, joining, leaving, epoch, ..NamespaceRecord::clone(&row) });
         }
         for row in std::mem::take(&mut self.deleting).into_values() {

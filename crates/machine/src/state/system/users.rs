@@ -44,7 +44,8 @@ impl Users {
         now_ms: u64,
         command: PutUser,
     ) -> Result<(), Refusal> {
-        let (users, when) = (&self.0, command.when());
+        let users = &self.0;
+        let when = command.when();
         let namespace = command.other_namespace().map(str::to_owned);
         let mut user = match (users.get(&command.user), when) {
             (_, PutUserWhen::First) if !users.is_empty() => return Err(Refusal::NotTheFirstUser),

@@ -129,7 +129,9 @@ impl Client {
             Op::Nack { leases, delay_ms, reject, immediate, reason, skip_attempt_count, may_be_running } => {
                 let (queue, leases) = self.leases(leases);
                 self.forget(&leases);
-                let (reject, immediate, reason) = (*reject, *immediate, (*reason).to_owned());
+                let reject = *reject;
+                let immediate = *immediate;
+                let reason = (*reason).to_owned();
                 Command::Nack(Nack {
                     queue,
                     leases,
@@ -172,7 +174,8 @@ impl Client {
                 let picked: Vec<(String, u64)> = messages.iter().map(|pick| self.message(*pick)).collect();
                 let queue = picked[0].0.clone();
                 let sequences = picked.into_iter().map(|(_, sequence)| sequence).collect();
-                let (number, mutation) = (self.number(*producer), mutation(*new, clock_ms));
+                let number = self.number(*producer);
+                let mutation = mutation(*new, clock_ms);
                 let mutate = Mutate {
                     queue,
                     sequences,

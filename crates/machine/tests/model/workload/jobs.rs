@@ -37,8 +37,11 @@ pub fn settings(limits: Limits) -> BoxedStrategy<QueueSettings> {
     let modeled =
         (strategies::settings(), times(5), prop::bool::weighted(0.8)).prop_map(|(mut settings, slots, is_roomy)| {
             if is_roomy {
-                (settings.messages_max, settings.bytes_max, settings.ready_bytes_max) = (0, 0, 0);
-                (settings.message_ttl_ms, settings.idle_ttl_ms) = (0, 0);
+                settings.messages_max = 0;
+                settings.bytes_max = 0;
+                settings.ready_bytes_max = 0;
+                settings.message_ttl_ms = 0;
+                settings.idle_ttl_ms = 0;
             }
             QueueSettings { concurrency_max: slots as u32, bytes_max: settings.bytes_max * 10, ..settings }
         });
@@ -78,10 +81,12 @@ pub fn batches() -> impl Strategy<Value = Vec<NewMessage>> {
     let message =
         parts.prop_map(|(mut message, (exchange, routing_key), on_conflict, group, is_due, never_expires)| {
             if is_due {
-                (message.delay_ms, message.deliver_in_ms) = (0, None);
+                message.delay_ms = 0;
+                message.deliver_in_ms = None;
             }
             if never_expires {
-                (message.ttl_ms, message.expire_in_ms) = (0, None);
+                message.ttl_ms = 0;
+                message.expire_in_ms = None;
             }
             let on_conflict = on_conflict.filter(|_| !message.message_id.is_empty());
             NewMessage { exchange, routing_key, on_conflict, group, dedupe_id: "", unique: false, only: "", ..message }
@@ -133,11 +138,13 @@ pub fn jobs(limits: Limits) -> impl Strategy<Value = Vec<Step>> {
     ];
     let queues = [settings(limits), settings(limits)];
     (queues, any::<bool>(), prop::collection::vec(step, 1..50)).prop_map(|(queues, binds_both, mut steps)| {
-        let (exchange, kind) = (EXCHANGES[0], ExchangeKind::Fanout.into());
+        let exchange = EXCHANGES[0];
+        let kind = ExchangeKind::Fanout.into();
         let delayed = DeclareExchange { exchange: exchange.into(), kind, routes_when_due: true, ..Default::default() };
         let mut ops = vec![Op::DeclareExchange(delayed)];
         for (queue, settings) in queues.into_iter().enumerate() {
-            let (destination_kind, destination) = (DestinationKind::Queue.into(), QUEUES[queue].into());
+            let destination_kind = DestinationKind::Queue.into();
+            let destination = QUEUES[queue].into();
             let binding = Binding { exchange: exchange.into(), destination_kind, destination, ..Binding::default() };
             ops.push(Op::Declare { declared_with: "", queue, settings });
             ops.extend((queue == 0 || binds_both).then_some(Op::Bind(binding)));
