@@ -118,8 +118,10 @@ impl Provider {
         let keys = CoreJsonWebKeySet::fetch_async(metadata.jwks_uri(), &self.http).await;
         let metadata = metadata.set_jwks(keys.map_err(|error| unavailable("fetch the signing keys", &error))?);
         let verified = self.verify_id_token(&metadata, &tokens, &attempt.nonce)?;
-        let (subject, claims) = (verified.subject(), json!(verified));
-        let (mut names, mut groups) = (strings(&claims, &self.user_claim)?, strings(&claims, &self.groups_claim)?);
+        let subject = verified.subject();
+        let claims = json!(verified);
+        let mut names = strings(&claims, &self.user_claim)?;
+        let mut groups = strings(&claims, &self.groups_claim)?;
         // The specification lets a provider return claims only from its UserInfo endpoint.
         let client = self.client(metadata, None);
         if (names.is_none() || groups.is_none())
@@ -135,7 +137,8 @@ impl Provider {
             let claim = &self.user_claim;
             SignOnError::Refused(format!("the account has no `{claim}`; check `oidc_user_claim` and `oidc_scopes`"))
         })?;
-        let (issuer, subject) = (self.issuer.as_str().to_owned(), subject.as_str().to_owned());
+        let issuer = self.issuer.as_str().to_owned();
+        let subject = subject.as_str().to_owned();
         Ok(ExternalAccount { issuer, subject, name, groups: groups.unwrap_or_default() })
     }
 

@@ -115,7 +115,8 @@ async fn an_id_token_must_be_current_and_meant_for_this_login() {
 
 #[tokio::test]
 async fn only_a_currently_published_key_can_sign() {
-    let (fixture, valid) = (Fixture::start().await, json!({}));
+    let fixture = Fixture::start().await;
+    let valid = json!({});
     fixture.log_in(1, &valid).await.unwrap();
     assert!(is_refused(fixture.log_in(2, &valid).await));
     fixture.documents.lock()["/keys"] = key_set(2);
@@ -139,7 +140,8 @@ async fn a_callback_counts_only_for_the_browser_that_started_the_login() {
 
 #[tokio::test]
 async fn missing_claims_come_from_the_user_info_of_the_same_subject() {
-    let (fixture, without_groups) = (Fixture::start().await, json!({"groups": null}));
+    let fixture = Fixture::start().await;
+    let without_groups = json!({"groups": null});
     fixture.documents.lock()["/userinfo"] = json!({"sub": "1", "groups": ["ops"]});
     assert_eq!(fixture.log_in(1, &without_groups).await.unwrap().groups, ["ops"]);
     fixture.documents.lock()["/userinfo"]["sub"] = json!("2");
