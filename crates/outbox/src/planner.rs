@@ -80,7 +80,8 @@ impl Planner {
                 (tables.first_rows(&[], wanted).await?, 0)
             };
             if repeated == 0 {
-                (self.read_rows, self.is_retry_next) = (rows_after(examined.max(rows.len())), true);
+                self.read_rows = rows_after(examined.max(rows.len()));
+                self.is_retry_next = true;
             }
             if !rows.is_empty() || examined == 0 {
                 return Ok(rows);

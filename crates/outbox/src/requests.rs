@@ -38,7 +38,8 @@ impl<'a> Requests<'a> {
         let mut by_id: HashMap<&str, (usize, bool)> = HashMap::new();
         let mut by_group: HashMap<&str, usize> = HashMap::new();
         for row in rows {
-            let (id, group) = (row.message.message_id.as_str(), row.group.as_str());
+            let id = row.message.message_id.as_str();
+            let group = row.group.as_str();
             let (previous, follows_publish) = by_id.get(id).copied().unwrap_or_default();
             if row.is_mutation() {
                 let index = previous + usize::from(follows_publish);

@@ -43,7 +43,8 @@ impl Waiting {
     pub fn start_retry(&mut self, now: Instant) -> Option<(String, usize)> {
         let (destination, retry) = self.0.iter_mut().filter(|it| it.1.at <= now).min_by_key(|it| it.1.at)?;
         let rows = retry.rows;
-        (retry.at, retry.rows) = (now, BATCH_ROWS_MAX.min(2 * rows));
+        retry.at = now;
+        retry.rows = BATCH_ROWS_MAX.min(2 * rows);
         Some((destination.clone(), rows))
     }
 
