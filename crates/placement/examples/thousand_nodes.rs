@@ -32,7 +32,8 @@ impl World {
         for group_id in 0..namespaces {
             // Each namespace is empty when placed, and reaches its full size before the next one is placed.
             let nodes = placer.place(REPLICAS, &[])?;
-            let (leader, bytes) = (nodes.first().copied(), world.draw_bytes());
+            let leader = nodes.first().copied();
+            let bytes = world.draw_bytes();
             let group =
                 GroupPlacement { group_id, replicas: REPLICAS, nodes, leader, bytes, ..GroupPlacement::default() };
             placer.add(&group);
@@ -85,7 +86,8 @@ impl World {
     /// Applies the planner's decisions until there are none left, then prints a table row.
     fn settle(&mut self, event: &str, moves_min: u64) {
         let began = Instant::now();
-        let (mut moves, mut moved_bytes) = (0, 0);
+        let mut moves = 0;
+        let mut moved_bytes = 0;
         while let Some(next) = next_move(&self.nodes, &self.groups) {
             let group = next.group_id as usize;
             self.groups[group].nodes = next.nodes;
@@ -94,7 +96,8 @@ impl World {
             moved_bytes += self.groups[group].bytes;
         }
         let planning = began.elapsed() / (moves + 1);
-        let (mut handovers, mut rounds) = (0, 0);
+        let mut handovers = 0;
+        let mut rounds = 0;
         loop {
             let round = next_handovers(&self.nodes, &self.groups);
             if round.is_empty() {
@@ -106,7 +109,8 @@ impl World {
                 self.groups[handover.group_id as usize].leader = Some(handover.to);
             }
         }
-        let (gibibytes, quality) = (moved_bytes >> 30, self.quality());
+        let gibibytes = moved_bytes >> 30;
+        let quality = self.quality();
         println!(
             "| {event} | {moves} | {moves_min} | {gibibytes} | {planning:.1?} | {handovers} in {rounds} | {quality} |"
         );
@@ -165,7 +169,8 @@ fn time<T>(call: impl Fn() -> T) -> Duration {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let argument = |nth, default| std::env::args().nth(nth).map_or(Ok(default), |text| text.parse::<u64>());
-    let (nodes, namespaces) = (argument(1, 1000)?, argument(2, 100_000)?);
+    let nodes = argument(1, 1000)?;
+    let namespaces = argument(2, 100_000)?;
     if nodes < CHANGED * ZONES {
         return Err(format!("there must be at least {} nodes", CHANGED * ZONES).into());
     }

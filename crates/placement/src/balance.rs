@@ -135,7 +135,8 @@ impl<'a> Balancer<'a> {
     /// Returns whether the move spreads data more evenly across the nodes. The comparison includes a margin, because
     /// queue sizes fluctuate.
     fn evens_bytes(&self, shift: &Shift) -> bool {
-        let (source, target) = (self.layout.member(shift.from).bytes, self.layout.member(shift.to).bytes);
+        let source = self.layout.member(shift.from).bytes;
+        let target = self.layout.member(shift.to).bytes;
         (target + self.bytes(shift)) * 100 <= source * TARGET_PERCENT_OF_SOURCE_MAX
     }
 
@@ -153,7 +154,8 @@ impl<'a> Balancer<'a> {
     /// [`Self::by_count`] later picks a different replica: either that replica is smaller still, or moving it improves
     /// the data balance.
     fn is_stable(&mut self, shift: &Shift) -> bool {
-        let (count_gain, bytes_gain) = (self.count_gain(shift), self.bytes_gain(shift));
+        let count_gain = self.count_gain(shift);
+        let bytes_gain = self.bytes_gain(shift);
         if count_gain >= 0 {
             return true;
         }

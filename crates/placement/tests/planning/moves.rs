@@ -100,7 +100,8 @@ fn a_stalled_move_does_not_block_others() {
     assert_eq!(world.next_move(), None);
     world.groups[0].is_overdue = true;
     assert_eq!(world.next_move(), repair);
-    (world.groups[0].is_overdue, world.groups[0].leader) = (false, None);
+    world.groups[0].is_overdue = false;
+    world.groups[0].leader = None;
     assert_eq!(world.next_move(), repair);
     world.groups[0].leader = Some(1);
     world.set(3, Silent);
@@ -132,7 +133,8 @@ fn a_large_replica_that_grows_during_a_move_is_not_moved_back() {
     world.put(&[1, 3, 4]).bytes = GIB / 2;
     world.put(&[1, 3, 4]).bytes = GIB / 2;
     let wide = world.put(&[2, 3, 4]);
-    (wide.bytes, wide.zones) = (37 * GIB, vec!["b".into()]);
+    wide.bytes = 37 * GIB;
+    wide.zones = vec!["b".into()];
     world.put(&[2]).bytes = 36 * GIB;
     let first = world.next_move().unwrap();
     assert_eq!(first, Move { group_id: 3, nodes: vec![1], reason: Reason::Bytes });

@@ -69,7 +69,8 @@ proptest! {
                     prop_assert!(group.zones.is_empty() || group.zones.contains(zone_of(source)));
                     let others_in =
                         |zone| group.nodes.iter().filter(|&&id| id != source && zone_of(id) == zone).count();
-                    let (here, there) = (others_in(zone_of(source)), others_in(&target.zone));
+                    let here = others_in(zone_of(source));
+                    let there = others_in(&target.zone);
                     prop_assert!(here <= there);
                     prop_assert!(here < there || held[source as usize - 1] <= held[target.id as usize - 1] + 1);
                 }

@@ -39,7 +39,8 @@ impl World {
     /// Adds a Raft group with replicas on `nodes`. The first node is the leader. Group IDs start at 0.
     pub fn put(&mut self, nodes: &[u64]) -> &mut GroupPlacement {
         let at = self.groups.len();
-        let (group_id, leader) = (at as u64, Some(nodes[0]));
+        let group_id = at as u64;
+        let leader = Some(nodes[0]);
         self.groups.push(GroupPlacement {
             group_id,
             replicas: nodes.len(),
