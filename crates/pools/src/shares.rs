@@ -206,7 +206,8 @@ mod tests {
     async fn requests_of_one_holder_are_served_in_order() {
         let shares = Shares::new(10);
         let _held = shares.wait_for("a", 2).await;
-        let (mut large, mut small) = (Box::pin(shares.wait_for("a", 8)), Box::pin(shares.wait_for("a", 1)));
+        let mut large = Box::pin(shares.wait_for("a", 8));
+        let mut small = Box::pin(shares.wait_for("a", 1));
         assert!((&mut large).now_or_never().is_none() && (&mut small).now_or_never().is_none());
         drop(large);
         assert_eq!(small.await.amount, 1);

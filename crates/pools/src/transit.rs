@@ -109,7 +109,8 @@ impl<T> Transit<T> {
         let written = self.progress.written.load(Ordering::Relaxed);
         let pieces = written / PIECE_BYTES as u64;
         if pieces > self.pieces {
-            (self.pieces, self.progress_at) = (pieces, Instant::now());
+            self.pieces = pieces;
+            self.progress_at = Instant::now();
         }
         while self.entries.pop_front_if(|entry| entry.is_within(written)).is_some() {}
     }
@@ -155,7 +156,8 @@ mod tests {
 
     /// Returns the transit of one delivery of two pieces.
     fn queued() -> (Transit<()>, Arc<Progress>, Bytes) {
-        let (progress, data) = (Arc::new(Progress::default()), Bytes::from(vec![0; PIECE_BYTES + 1]));
+        let progress = Arc::new(Progress::default());
+        let data = Bytes::from(vec![0; PIECE_BYTES + 1]);
         let mut transit = Transit::new(progress.clone());
         transit.push(());
         progress.queue(data.len());

@@ -75,8 +75,10 @@ impl DeliveryMemory {
     /// Creates the buffer pool and the transfer pool with the given sizes. A payload larger than `transfer_bytes`
     /// reserves the whole transfer pool.
     pub fn new(buffer_bytes: usize, transfer_bytes: usize) -> DeliveryMemory {
-        let (buffers, transfers) = (Shares::new(buffer_bytes), Arc::new(Semaphore::new(transfer_bytes)));
-        let (queues, throttled) = Default::default();
+        let buffers = Shares::new(buffer_bytes);
+        let transfers = Arc::new(Semaphore::new(transfer_bytes));
+        let queues = Default::default();
+        let throttled = Default::default();
         DeliveryMemory(Arc::new(Pools { buffers, transfers, transfer_bytes, queues, throttled }))
     }
 

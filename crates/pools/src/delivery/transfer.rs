@@ -62,7 +62,9 @@ impl Flow {
         output: &mpsc::Sender<T>,
     ) -> Result<Transferred, TransferError<P::Error>> {
         let Admission { bytes, mut grant } = admission;
-        let (mut sent, mut checksum, mut load_timeout) = (0, 0, TIME_SLICE);
+        let mut sent = 0;
+        let mut checksum = 0;
+        let mut load_timeout = TIME_SLICE;
         loop {
             match timeout(load_timeout, payload.load()).await.ok().transpose().map_err(TransferError::Load)? {
                 // Loading timed out. Release the memory so that other transfers can use it before the next attempt.
@@ -93,7 +95,8 @@ impl Flow {
 
     /// Sends `data` until the client stalls or disconnects, or the time slice ends. Returns the number of bytes sent.
     async fn send_chunks<P: Payload, T: From<Bytes>>(&self, data: &[u8], output: &mpsc::Sender<T>) -> usize {
-        let (started, mut sent) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut sent = 0;
         while sent < data.len() && started.elapsed() < TIME_SLICE {
             let chunk = &data[sent..][..P::chunk_len(&data[sent..])];
             let writable = async { (self.reserve_chunk(chunk.len()).await, output.reserve().await) };
