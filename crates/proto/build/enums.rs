@@ -14,11 +14,14 @@ pub fn generate(pool: &DescriptorPool) -> String {
 
 /// Returns an enum's implementation of `ApiEnum`, and its rule in `with_variants!`.
 fn describe(choice: &EnumDescriptor) -> (String, String) {
-    let (name, prefix) = (choice.name(), choice.name().to_shouty_snake_case());
+    let name = choice.name();
+    let prefix = choice.name().to_shouty_snake_case();
     let short = |value: &EnumValueDescriptor| value.name().trim_start_matches(&prefix).to_owned();
-    let (mut values, mut variants) = (String::new(), String::new());
+    let mut values = String::new();
+    let mut variants = String::new();
     for value in choice.values().filter(|value| !value.name().ends_with("_UNSPECIFIED")) {
-        let (public, dashed) = (short(&value).to_snake_case(), short(&value).to_kebab_case());
+        let public = short(&value).to_snake_case();
+        let dashed = short(&value).to_kebab_case();
         let variant = public.to_upper_camel_case();
         let mut doc = comment(&choice.parent_file(), value.path());
         for other in choice.values() {

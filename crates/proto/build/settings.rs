@@ -11,7 +11,9 @@ use crate::comments::comment;
 /// Returns the generated source code.
 pub fn generate(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
     let root = pool.get_message_by_name("dwell.v1.QueueSettings").ok_or("`QueueSettings` is missing")?;
-    let (mut messages, mut enums, mut pending) = (BTreeMap::new(), BTreeMap::new(), vec![root.clone()]);
+    let mut messages = BTreeMap::new();
+    let mut enums = BTreeMap::new();
+    let mut pending = vec![root.clone()];
     while let Some(message) = pending.pop() {
         messages.insert(message.name().to_owned(), message_entry(&message));
         for field in fields(&message) {
@@ -48,14 +50,16 @@ fn scalar_entry(field: FieldDescriptor) -> Option<String> {
         Kind::Enum(_) => "$crate::v1::",
         _ => "",
     };
-    let (name, doc) = (field.name().trim_end_matches("_ms"), comment(&field.parent_file(), field.path()));
+    let name = field.name().trim_end_matches("_ms");
+    let doc = comment(&field.parent_file(), field.path());
     Some(format!("{doc:?} {:?} {name} = {}: {module}{};\n", name.to_kebab_case(), field.name(), type_name(&field)))
 }
 
 fn message_entry(message: &MessageDescriptor) -> String {
     let file = message.parent_file();
     let entry = |field: FieldDescriptor| {
-        let (doc, value) = (comment(&file, field.path()), type_name(&field));
+        let doc = comment(&file, field.path());
+        let value = type_name(&field);
         let value = if doc.starts_with("Required.") { value } else { format!("Option<{value}>") };
         format!("{doc:?} {} = {}: [{value}];\n", field.name().trim_end_matches("_ms"), field.name())
     };

@@ -70,7 +70,8 @@ impl From<RequestError> for Status {
 /// controls their size.
 pub fn decode<M: Message + Name + Default>(bytes: Bytes) -> Result<M, RequestError> {
     // Each element takes at least one byte, so a request of at most `ELEMENTS_MAX` bytes cannot have too many elements.
-    let (is_small, is_strict) = (bytes.len() <= ELEMENTS_MAX, M::PACKAGE == "dwell.v1");
+    let is_small = bytes.len() <= ELEMENTS_MAX;
+    let is_strict = M::PACKAGE == "dwell.v1";
     if (is_strict || !is_small)
         && let Some(shape) = REQUESTS.get(M::PACKAGE, M::NAME)
         && let Err(error) = REQUESTS.check(shape, &bytes, &mut Scan { elements_left: ELEMENTS_MAX, is_strict }, 0)
@@ -330,7 +331,9 @@ mod tests {
     #[test]
     fn a_large_request_that_cannot_be_counted_is_not_decoded() {
         let valid = request(1000, 100).encode_to_vec();
-        let (group, wrong_wire_type, truncated) = (&[0x7b, 0x7c][..], &[0x10, 0x00], &[0x12, 0x02, 0x0a, 0x05]);
+        let group = &[0x7b, 0x7c][..];
+        let wrong_wire_type = &[0x10, 0x00];
+        let truncated = &[0x12, 0x02, 0x0a, 0x05];
         for prefix in [group, wrong_wire_type, truncated] {
             let decoded = decode::<PublishRequest>([prefix, &valid].concat().into());
             assert!(matches!(decoded, Err(RequestError::Framing)), "{prefix:?}");

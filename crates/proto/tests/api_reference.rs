@@ -114,7 +114,8 @@ fn add_message(sections: &mut Sections, name: String, message: &DescriptorProto,
         }
     }
     for (index, fields) in oneofs {
-        let (oneof, comment) = (message.oneof_decl[index].name(), source.child(MESSAGE_ONEOFS, index).comment());
+        let oneof = message.oneof_decl[index].name();
+        let comment = source.child(MESSAGE_ONEOFS, index).comment();
         lines.push(format!("\nUnion field `{oneof}` (one of `{}`): {comment}", fields.join("`, `")));
     }
     for (index, nested) in message.nested_type.iter().enumerate().filter(|(_, it)| !is_map_entry(it)) {
@@ -137,7 +138,8 @@ fn add_enum(sections: &mut Sections, name: String, enumeration: &EnumDescriptorP
 #[test]
 fn the_api_reference_is_up_to_date() {
     let files = FileDescriptorSet::decode(dwell_proto::FILE_DESCRIPTOR_SET).unwrap().file;
-    let (mut services, mut types) = (Sections::new(), Sections::new());
+    let mut services = Sections::new();
+    let mut types = Sections::new();
     for file in files.iter().filter(|file| file.package() == "dwell.v1") {
         let source = Source { file, path: Vec::new() };
         for (index, service) in file.service.iter().enumerate() {
@@ -168,8 +170,8 @@ fn the_error_reference_is_up_to_date() {
     let mut text = format!("# Error reasons\n\n{}\n\n", source.comment());
     text.push_str("| Reason | Number | gRPC status | Description |\n|---|---|---|---|\n");
     for (index, value) in file.enum_type[0].value.iter().enumerate().skip(1) {
-        let (reason, comment) =
-            (ErrorReason::try_from(value.number()).unwrap(), source.child(ENUM_VALUES, index).cell());
+        let reason = ErrorReason::try_from(value.number()).unwrap();
+        let comment = source.child(ENUM_VALUES, index).cell();
         assert!(![tonic::Code::Ok, tonic::Code::Unknown].contains(&reason.code()), "{reason:?} has no error code");
         text += &format!("| `{}` | {} | {:?} | {comment} |\n", reason.name(), value.number(), reason.code());
     }

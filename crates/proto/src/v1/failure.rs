@@ -55,7 +55,8 @@ impl Failure {
 
     /// Sets the field that caused the error.
     pub fn with_violation(self, field: &str, description: &str) -> Failure {
-        let (field, description) = (truncated(field, VALUE_BYTES_MAX), truncated(description, DESCRIPTION_BYTES_MAX));
+        let field = truncated(field, VALUE_BYTES_MAX);
+        let description = truncated(description, DESCRIPTION_BYTES_MAX);
         Failure { field_violations: vec![FieldViolation { field, description }], ..self }
     }
 
@@ -77,7 +78,8 @@ impl Failure {
             // No version resolves these conflicts, and the message of the server has the remedy.
             ErrorReason::QueueConflict if matches!(self.get("field")?, "declared_with" | "amqp") => None,
             ErrorReason::QueueConflict => {
-                let (current, requested) = (self.get("current")?, self.get("requested")?);
+                let current = self.get("current")?;
+                let requested = self.get("requested")?;
                 let next = u64::from(self.get("version")?.parse::<u32>().ok()?) + 1;
                 let remedy = format!("to update the queue, declare it with `{}` {next}", rename("version"));
                 Some(format!("{} (current: {current}, requested: {requested}); {remedy}", differs("queue")?))
