@@ -48,7 +48,8 @@ pub struct Budget {
 
 impl Budget {
     pub fn new(config: &Config) -> Budget {
-        let (further, eighth) = (config.further_connections_max, config.memory_bytes_max / 8);
+        let further = config.further_connections_max;
+        let eighth = config.memory_bytes_max / 8;
         Budget {
             pools: [config.first_connections_max, further.div_ceil(2), further / 2].map(Shares::new),
             deliveries: DeliveryMemory::new(eighth, 0),
@@ -263,7 +264,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_credit_follows_the_slots_until_one_goes_unused() {
         let budget = Budget::new(&Config { first_connections_max: 1, further_connections_max: 0, ..Config::default() });
-        let (other, mut queue) = (slots(&budget, "a", 0).take(), slots(&budget, "a", 1));
+        let other = slots(&budget, "a", 0).take();
+        let mut queue = slots(&budget, "a", 1);
         assert!(queue.take().is_none() && queue.adjust().now_or_never().is_none());
         assert_eq!(queue.credit(), 0);
         drop(other);

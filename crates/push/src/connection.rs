@@ -96,7 +96,8 @@ impl Connection {
         is_confidential: bool,
         kept: &mut Option<Connection>,
     ) -> Result<(), Failure> {
-        let ((head, body), mut excerpt) = (response.into_parts(), Vec::new());
+        let (head, body) = response.into_parts();
+        let mut excerpt = Vec::new();
         // The connection never becomes ready if the endpoint has answered without reading the whole request.
         let is_reusable = async { response::drain(body, &mut excerpt).await && self.sender.ready().await.is_ok() };
         if timeout(BODY_TIMEOUT, is_reusable).await == Ok(true) {
@@ -145,7 +146,8 @@ impl HttpClient {
     {
         loop {
             let previous = kept.take().filter(|connection| !connection.sender.is_closed());
-            let (is_reused, started) = (previous.is_some(), Instant::now());
+            let is_reused = previous.is_some();
+            let started = Instant::now();
             let mut connection = match previous {
                 Some(connection) => connection,
                 // The state of a TLS handshake is large, and most requests do not need it.
@@ -154,7 +156,8 @@ impl HttpClient {
                     .map_err(|_| Failure::Timeout(self.timeout))??,
             };
             let remaining = self.timeout.saturating_sub(started.elapsed());
-            let (request, sent_at) = (prepare().await?, Instant::now());
+            let request = prepare().await?;
+            let sent_at = Instant::now();
             if !self.dialer.allowance.allows_path(request.uri().path()) {
                 return Err(Failure::InvalidMessage("its path may leave the prefix that `push_allow` permits".into()));
             }

@@ -41,7 +41,8 @@ impl Pusher {
     ///
     /// Fails if the allow list, the proxy or the CA file is invalid, or if the metrics are already registered.
     pub fn new(config: Config, registry: &Registry) -> Result<Pusher, Error> {
-        let (trust, budget) = (Arc::new(Trust::load(&config)?), Budget::new(&config));
+        let trust = Arc::new(Trust::load(&config)?);
+        let budget = Budget::new(&config);
         let lookups = Arc::new(Semaphore::new(CHECK_LOOKUPS_MAX));
         Ok(Pusher { trust, metrics: Metrics::register(registry, &budget)?, budget, lookups })
     }

@@ -65,8 +65,8 @@ impl Attempt {
             (Format::Raw, "") => ("application/octet-stream", self.message.body.clone()),
             (Format::Raw, content_type) => (content_type, self.message.body.clone()),
         };
-        let (id, timestamp_s) =
-            (webhook_id(&self.handle, self.published_at_ms), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
+        let id = webhook_id(&self.handle, self.published_at_ms);
+        let timestamp_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         headers.insert(HOST, to.authority.clone());
         headers.insert(USER_AGENT, HeaderValue::from_static(concat!("dwell/", env!("CARGO_PKG_VERSION"))));
         headers.insert(CONTENT_TYPE, header_value("content_type", content_type)?);

@@ -64,9 +64,11 @@ impl Worker {
         options.credit_max = self.endpoint.concurrency;
         options.memory = Some(self.budget.delivery_memory());
         // These outlive the consumer, because dropping a delivery before it would count as an attempt.
-        let (mut requests, mut settlements) = (JoinSet::<(Delivery, Slot, Outcome)>::new(), JoinSet::new());
+        let mut requests = JoinSet::<(Delivery, Slot, Outcome)>::new();
+        let mut settlements = JoinSet::new();
         // `stop` must not interrupt this: a consumer that is not closed keeps its messages until its session times out.
-        let (mut consumer, mut is_stopping) = (self.client.consume(queue, options).await?, false);
+        let mut consumer = self.client.consume(queue, options).await?;
+        let mut is_stopping = false;
         while !is_stopping || !requests.is_empty() {
             let mut unsettled = None;
             tokio::select! {

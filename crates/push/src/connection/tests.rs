@@ -40,7 +40,8 @@ async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin, response: &str) {
 
 /// Returns a client of a server that accepts a number of connections, one after another.
 async fn serve(connections: usize, response: &str) -> HttpClient {
-    let (listener, response) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), response.to_owned());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let response = response.to_owned();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
         for _ in 0..connections {
@@ -78,7 +79,8 @@ async fn a_connection_is_reused_unless_it_is_closed_or_its_body_stalls() {
     let closing = "HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
     let stalling = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n";
     for (connections, response) in [(1, OK), (2, closing), (2, stalling)] {
-        let (client, mut kept) = (serve(connections, response).await, None);
+        let client = serve(connections, response).await;
+        let mut kept = None;
         for _ in 0..2 {
             client.send(&mut kept, &mut false, empty).await.unwrap();
         }
@@ -88,7 +90,8 @@ async fn a_connection_is_reused_unless_it_is_closed_or_its_body_stalls() {
 #[tokio::test]
 async fn a_request_is_repeated_only_if_a_reused_connection_breaks() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (client, mut kept) = (client(&format!("http://{}", listener.local_addr().unwrap()), "127.0.0.1", None), None);
+    let client = client(&format!("http://{}", listener.local_addr().unwrap()), "127.0.0.1", None);
+    let mut kept = None;
     tokio::spawn(async move {
         for responses in [vec![OK, ""], vec![OK, ""], vec![""], vec![OK]] {
             let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
