@@ -224,7 +224,8 @@ impl Node {
         resources.group.spawn(storage_limits::replicate(resources.clone()));
         resources.group.spawn(resources.relay_monitor.clone().run(resources.group.clone()));
         resources.group.spawn(NamespaceDeleter::new(&resources).finish_pending());
-        let (monitor, sampled) = (resources.queue_monitor.clone(), replicas.clone());
+        let monitor = resources.queue_monitor.clone();
+        let sampled = replicas.clone();
         resources.group.spawn(monitor.run(move || sampled.groups(), resources.replica_health.clone()));
         // Erasure relies on compaction, which a simulation disables.
         if environment.state_compacts {
@@ -286,7 +287,8 @@ impl Node {
         let replicas = self.host.replicas.clone();
         let groups = move || replicas.groups();
         tokio::spawn(throttle.watch(groups.clone(), group.node_id, announcer.clone(), group.announcements.clone()));
-        let (data_directory, state) = (self.config.data_dir.clone(), self.host.storage.resources.clone());
+        let data_directory = self.config.data_dir.clone();
+        let state = self.host.storage.resources.clone();
         tokio::spawn(watermarks.clone().watch(meter, state.clone(), group.clone(), announcer));
         tokio::spawn(watermarks.manage_disk(data_directory, state, group, groups));
     }
@@ -318,8 +320,9 @@ impl Node {
         let (standard_services, reporter) =
             standard_services::routes(scaler).map_err(|error| ServerError::Reflection(error.to_string()))?;
         report_health(&reporter, ServingStatus::Serving).await;
-        let (replicas, groups, log_bytes_max) =
-            (host.replicas.clone(), host.groups.clone(), host.raft.snapshot_log_bytes);
+        let replicas = host.replicas.clone();
+        let groups = host.groups.clone();
+        let log_bytes_max = host.raft.snapshot_log_bytes;
         let router = Router::new(&resources, replicas.clone(), fences, environment.peer_transport, &config);
         let grpc = GrpcService::new(router.clone(), standard_services, &resources, config.client_address.port());
         group.spawn(push_supervisor::supervise(resources.clone(), replicas.clone(), router.clone()));
@@ -373,7 +376,8 @@ impl Node {
 fn sync_catalog(cluster_view: ClusterView, access: Access) -> CatalogSync {
     let system = cluster_view.system().clone();
     let reload = move || {
-        let (cluster_view, access) = (cluster_view.clone(), access.clone());
+        let cluster_view = cluster_view.clone();
+        let access = access.clone();
         async move {
             cluster_view.refresh().await;
             access.refresh().await;

@@ -42,7 +42,8 @@ pub async fn supervise(system: Resources, replicas: Replicas, router: Arc<Router
         resources.group.spawn(Supervisor { resources: resources.clone(), router: router.clone() }.run());
     };
     start(&system);
-    let (mut changes, mut known) = (replicas.watch(), BTreeMap::<GroupId, Weak<Replica>>::new());
+    let mut changes = replicas.watch();
+    let mut known = BTreeMap::<GroupId, Weak<Replica>>::new();
     loop {
         known.retain(|_, replica| replica.strong_count() > 0);
         for (group_id, replica) in changes.borrow_and_update().iter() {
@@ -78,7 +79,9 @@ impl Supervisor {
         let Resources { group, dispatcher, access, catalog_sync, stopping, .. } = &self.resources;
         let never_changes = watch::Sender::new(());
         let mut users = access.changes().unwrap_or_else(|| never_changes.subscribe());
-        let (mut leadership, mut queues, mut running) = (group.leadership.clone(), None, BTreeMap::new());
+        let mut leadership = group.leadership.clone();
+        let mut queues = None;
+        let mut running = BTreeMap::new();
         if access.is_on() {
             catalog_sync.started().await;
         }

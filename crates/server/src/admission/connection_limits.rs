@@ -83,7 +83,8 @@ impl ConnectionLimits {
             its share, by port: `clients`, `amqp`, `api`, `peers` or `http`.";
         let refused = registry.counter_vec("dwell_connections_refused_total", help, &["port"])?;
         let limiter = |port: &'static str, slots: usize| {
-            let (refused, throttle) = (refused.with_label_values(&[port]), LogThrottle::default());
+            let refused = refused.with_label_values(&[port]);
+            let throttle = LogThrottle::default();
             let refusal = move || {
                 refused.inc();
                 if let Some(times) = throttle.should_log() {

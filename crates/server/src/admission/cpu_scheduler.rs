@@ -104,7 +104,8 @@ impl CpuScheduler {
     /// Records a rejected request, where `took` is the CPU time spent on it. Returns the delay to apply if the user is
     /// over the rate limit.
     pub fn refused(&self, fairness_key: FairnessKey, took: Duration) -> Option<Duration> {
-        let (account, now) = (self.account(fairness_key), Instant::now());
+        let account = self.account(fairness_key);
+        let now = Instant::now();
         let mut until = account.refused_until.lock();
         let owed = (until.duration_since(now) + (took + TRANSPORT_COST) * REFUSAL_COST_FACTOR)
             .min(REFUSAL_BURST + REFUSAL_WAIT_MAX);
@@ -135,7 +136,8 @@ impl CpuScheduler {
 impl Account {
     /// Runs the future `work`. Returns the future's output and the total time spent in `poll`.
     async fn work<F: Future>(self: Arc<Account>, work: F) -> (F::Output, Duration) {
-        let (mut work, mut took) = (pin!(work), Duration::ZERO);
+        let mut work = pin!(work);
+        let mut took = Duration::ZERO;
         loop {
             self.wait_for_slice().await;
             let mut is_woken = false;
@@ -189,7 +191,9 @@ mod tests {
     #[tokio::test]
     async fn a_flood_of_expensive_calls_yields_to_other_users() {
         const CALLS: usize = 100;
-        let (cpu_scheduler, done, mut flood) = (cpu_scheduler(), Arc::new(AtomicUsize::new(0)), JoinSet::new());
+        let cpu_scheduler = cpu_scheduler();
+        let done = Arc::new(AtomicUsize::new(0));
+        let mut flood = JoinSet::new();
         for _ in 0..CALLS {
             let done = done.clone();
             flood.spawn(cpu_scheduler.schedule(FairnessKey::named("eve"), async move {
@@ -210,7 +214,8 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_calls_leave_the_queue() {
-        let (cpu_scheduler, fairness_key) = (cpu_scheduler(), FairnessKey::named("eve"));
+        let cpu_scheduler = cpu_scheduler();
+        let fairness_key = FairnessKey::named("eve");
         cpu_scheduler.schedule(fairness_key, async { std::thread::sleep(SLICE) }).await;
         let mut calls: Vec<_> =
             (0..3).map(|number| Box::pin(cpu_scheduler.schedule(fairness_key, async move { number }))).collect();
@@ -224,7 +229,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_flood_of_rejections_is_paced() {
-        let (cpu_scheduler, eve) = (cpu_scheduler(), FairnessKey::named("eve"));
+        let cpu_scheduler = cpu_scheduler();
+        let eve = FairnessKey::named("eve");
         let taken = async |fairness_key, calls, is_refused: bool| {
             let started = Instant::now();
             for _ in 0..calls {
@@ -243,7 +249,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_delayed_rejection_arrives_before_the_deadline() {
-        let (cpu_scheduler, eve) = (cpu_scheduler(), FairnessKey::named("eve"));
+        let cpu_scheduler = cpu_scheduler();
+        let eve = FairnessKey::named("eve");
         cpu_scheduler.refused(eve, Duration::from_secs(60));
         let deadline = Instant::now() + REFUSAL_WAIT_MAX / 10;
         cpu_scheduler.answer(eve, Some(deadline), async {}, |()| true).await;
@@ -252,7 +259,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_idle_accounts_without_debt_are_evicted() {
-        let (cpu_scheduler, [eve, ann]) = (cpu_scheduler(), ["eve", "ann"].map(FairnessKey::named));
+        let cpu_scheduler = cpu_scheduler();
+        let [eve, ann] = ["eve", "ann"].map(FairnessKey::named);
         cpu_scheduler.refused(eve, Duration::ZERO);
         let _call = cpu_scheduler.schedule(ann, async {});
         for name in 0..1000 {

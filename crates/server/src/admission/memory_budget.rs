@@ -92,7 +92,8 @@ impl MemorySettings {
     /// enough memory for one message of the maximum size.
     fn budget(self) -> MemoryBudget {
         let part = |divisor: usize, max: usize| (self.limit / divisor).min(max);
-        let (message, request) = (self.body_max + ENVELOPE_BYTES, self.request_max + ENVELOPE_BYTES);
+        let message = self.body_max + ENVELOPE_BYTES;
+        let request = self.request_max + ENVELOPE_BYTES;
         let log = LogOptions::default();
         // At a round-trip time of a few hundred microseconds, a 64 KiB window allows about 100 MB/s per stream.
         let forward_window_bytes = if self.limit < 1024 * MIB { 32 * KIB } else { 64 * KIB };
@@ -147,7 +148,8 @@ impl MemoryBudget {
             true => Ok(()),
             false => Err(Problem::new(key, format!("must not exceed {name} of {limit} bytes (got {value})"))),
         };
-        let (settings, system_limit) = (MemorySettings::new(config, system_bytes), system_bytes.unwrap_or(u64::MAX));
+        let settings = MemorySettings::new(config, system_bytes);
+        let system_limit = system_bytes.unwrap_or(u64::MAX);
         at_most("memory_limit_bytes", config.memory_limit_bytes, system_limit, "the cgroup limit or physical memory")?;
         at_most("memory_watermark_bytes", config.memory_watermark_bytes, settings.limit as u64, "the memory limit")?;
         let origin = if config.memory_limit_bytes == 0 { "(detected from the cgroup or machine) " } else { "" };
@@ -198,7 +200,8 @@ impl MemoryBudget {
     fn total_bytes(&self) -> usize {
         // `unwritten_bytes` limits the state changes that are not yet written to RocksDB, and `tail_bytes` limits the
         // cached log entries. Both limits apply to all Raft groups combined.
-        let (unwritten_bytes, tail_bytes) = (6 * (self.state_bytes / 16).min(16 * MIB), 3 * self.log_tail_bytes);
+        let unwritten_bytes = 6 * (self.state_bytes / 16).min(16 * MIB);
+        let tail_bytes = 3 * self.log_tail_bytes;
         let storage = self.state_bytes + unwritten_bytes + tail_bytes + self.log_queue_bytes;
         let amqp = self.amqp.body_bytes + self.amqp.transaction_bytes;
         let calls = self.publish_bytes + self.request_bytes + amqp + self.response_bytes;
@@ -213,7 +216,8 @@ pub fn register_metrics(limit_bytes: usize, memory: &DeliveryMemory, registry: &
     registry.constant("dwell_memory_limit_bytes", help, limit_bytes as u64)?;
     let help = "The memory budget for messages being delivered to consumers.";
     registry.constant("dwell_delivery_memory_bytes_max", help, memory.capacity_bytes() as u64)?;
-    let (pools, help) = (memory.clone(), "Memory reserved for messages being delivered to consumers.");
+    let pools = memory.clone();
+    let help = "Memory reserved for messages being delivered to consumers.";
     registry.gauge_fn("dwell_delivery_memory_bytes", help, move || pools.used_bytes() as f64)?;
     let pools = memory.clone();
     let help = "Times that a delivery had to wait for memory. If this keeps rising, look for consumers that do not \

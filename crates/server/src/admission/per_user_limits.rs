@@ -224,7 +224,8 @@ impl PerUserLimits {
     /// A request that exceeds the user's memory allowance is rejected. Depending on the [`Hop`], it may first wait up
     /// to [`MEMORY_WAIT`] for memory.
     pub fn meter_requests(&self, principal: Principal, is_stream: bool, hop: Hop, body: Body) -> MeteredRequests {
-        let (requests, refused) = (self.requests.clone(), self.refused_requests.clone());
+        let requests = self.requests.clone();
+        let refused = self.refused_requests.clone();
         MeteredRequests {
             body,
             messages: FrameTracker::default(),
@@ -302,7 +303,8 @@ impl MeteredRequests {
     /// Reserves memory for a request whose first bytes are in `data`. If not enough memory is available, either starts
     /// waiting for it or rejects the request.
     fn reserve(&mut self, bytes: usize, data: &mut Bytes) -> Result<(), Status> {
-        let (requests, principal) = (self.requests.clone(), self.principal.clone());
+        let requests = self.requests.clone();
+        let principal = self.principal.clone();
         if !self.is_stream || self.hop == Hop::FromFollower {
             self.share = Some(requests.take(principal, bytes).ok_or_else(|| self.refuse(bytes))?);
             return Ok(());
@@ -338,7 +340,8 @@ impl http_body::Body for MeteredRequests {
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         if let Some(waiting) = &mut this.waiting {
-            let (share, bytes) = (ready!(waiting.share.poll_unpin(context)), waiting.bytes);
+            let share = ready!(waiting.share.poll_unpin(context));
+            let bytes = waiting.bytes;
             let start = this.waiting.take().map(|waiting| Ok(Frame::data(waiting.start)));
             this.share = Some(share.ok_or_else(|| this.refuse(bytes))?);
             return Poll::Ready(start);
@@ -498,7 +501,8 @@ mod tests {
     #[tokio::test]
     async fn concurrent_reads_are_limited_per_user() {
         let in_flight = PerUserLimits::new(1, 1, &Registry::new()).unwrap();
-        let (ada, bob) = (FairnessKey::named("ada"), FairnessKey::named("bob"));
+        let ada = FairnessKey::named("ada");
+        let bob = FairnessKey::named("bob");
         let reads = [in_flight.acquire_read(ada).await, in_flight.acquire_read(ada).await];
         assert!(in_flight.acquire_read(ada).now_or_never().is_none());
         assert!(in_flight.acquire_read(bob).now_or_never().is_some());

@@ -37,7 +37,8 @@ impl SearchPacer {
     /// Creates the pacer and registers its metrics.
     pub fn new(registry: &Registry) -> Result<SearchPacer, prometheus::Error> {
         let slots = Shares::<Principal>::new(SEARCHES_MAX);
-        let (running, help) = (slots.clone(), "Running searches, including those of bulk operations.");
+        let running = slots.clone();
+        let help = "Running searches, including those of bulk operations.";
         registry.gauge_fn("dwell_searches_in_flight", help, move || running.used() as f64)?;
         let examined = registry.counter("dwell_search_examined_total", "Messages that searches have examined.")?;
         Ok(SearchPacer { slots, owed: Arc::default(), examined })
@@ -100,7 +101,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_searches_share_one_budget() {
-        let (pacer, started) = (SearchPacer::new(&Registry::new()).unwrap(), tokio::time::Instant::now());
+        let pacer = SearchPacer::new(&Registry::new()).unwrap();
+        let started = tokio::time::Instant::now();
         let step = || async { pacer.turn().await.charge(Duration::from_millis(10)) };
         tokio::join!(step(), step(), step());
         assert!(started.elapsed() >= Duration::from_millis(20) * PAUSE_FACTOR);
@@ -108,7 +110,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_pauses_of_concurrent_bulk_scans_add_up() {
-        let (pacer, started) = (SearchPacer::new(&Registry::new()).unwrap(), tokio::time::Instant::now());
+        let pacer = SearchPacer::new(&Registry::new()).unwrap();
+        let started = tokio::time::Instant::now();
         let worked = Duration::from_millis(10);
         tokio::join!(pacer.pause_after(worked), pacer.pause_after(worked));
         assert!(started.elapsed() >= worked * 2 * PAUSE_FACTOR);

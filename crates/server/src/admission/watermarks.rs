@@ -83,8 +83,12 @@ impl Watermarks {
     pub fn new(limits: WatermarkLimits, registry: &Registry) -> Result<Watermarks, prometheus::Error> {
         let metrics = WatermarkMetrics::register(&limits, registry)?;
         let shares = |limit| Shares::new(usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX));
-        let (in_flight_bytes, in_flight) = (shares(limits.in_flight_bytes), shares(limits.in_flight));
-        let (is_any_reached, reached, alarms, disk) = Default::default();
+        let in_flight_bytes = shares(limits.in_flight_bytes);
+        let in_flight = shares(limits.in_flight);
+        let is_any_reached = Default::default();
+        let reached = Default::default();
+        let alarms = Default::default();
+        let disk = Default::default();
         let inner = Inner { limits, in_flight_bytes, in_flight, is_any_reached, reached, alarms, disk, metrics };
         Ok(Watermarks { inner: Arc::new(inner) })
     }

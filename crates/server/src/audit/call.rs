@@ -322,7 +322,8 @@ mod tests {
     #[tokio::test]
     async fn every_selected_handle_of_a_changed_queue_is_recorded() {
         let (log, written) = AuditLog::in_memory();
-        let (audit, sequences) = (purge(&log, &[], false), Vec::from_iter(1..1000_u64));
+        let audit = purge(&log, &[], false);
+        let sequences = Vec::from_iter(1..1000_u64);
         audit.selected(&[("q".to_owned(), sequences.clone()), ("invented".to_owned(), vec![1])].into());
         audit.changed("q", 999);
         audit.progress(&v1::MutationProgress { done: true, ..Default::default() });

@@ -97,7 +97,8 @@ fn has_credentials(url: &str) -> bool {
 
 /// Returns the first elements of a collection, and a note that counts the others.
 fn fitting<T: serde::Serialize>(mut items: impl ExactSizeIterator<Item = T>) -> (Vec<T>, Option<Value>) {
-    let (mut shown, mut bytes) = (Vec::new(), 0);
+    let mut shown = Vec::new();
+    let mut bytes = 0;
     while bytes < COLLECTION_BYTES_MAX
         && let Some(item) = items.next()
     {

@@ -56,7 +56,8 @@ impl LoginAudit {
     /// Records an authenticated call as a login, unless this client has a recent record. Programs have no login of
     /// their own, because they send their credentials with each call.
     pub fn authenticated(&self, user: &str, from: SocketAddr, credentials: &'static str) {
-        let (client, mut recorded_at) = ((user.to_owned(), from.ip(), credentials), self.recorded_at.lock());
+        let client = (user.to_owned(), from.ip(), credentials);
+        let mut recorded_at = self.recorded_at.lock();
         if recorded_at.get(&client).is_some_and(|at| at.elapsed() < REPEAT_AFTER) {
             return;
         }

@@ -53,7 +53,8 @@ pub struct ConsoleSessions {
 impl ConsoleSessions {
     /// Returns `None` if authentication is disabled.
     pub fn new(access: &Access, catalog_sync: &CatalogSync, config: &Config) -> Option<ConsoleSessions> {
-        let (guard, data_directory) = (access.guard.clone()?, DataDirectory::new(&config.data_dir));
+        let guard = access.guard.clone()?;
+        let data_directory = DataDirectory::new(&config.data_dir);
         let logouts = data_directory.pending_logouts().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read the pending logouts; check `dwell user session list`");
             BTreeSet::new()
@@ -219,7 +220,8 @@ impl SessionStore for ConsoleSessions {
     async fn open(&self, client: &Remote, proof: Proof) -> Result<SessionSecret, Status> {
         let (identified, method) = self.verify(client, proof).await?;
         let _turn = self.logins.wait_for(identified.user.record.name.clone(), 1).await;
-        let (session, mut secret) = (self.describe(client, identified, method), SessionSecret::generate());
+        let session = self.describe(client, identified, method);
+        let mut secret = SessionSecret::generate();
         // Each attempt has its own secret. Otherwise, a delayed attempt could open the session again after a logout.
         let mut attempt = || {
             secret = SessionSecret::generate();
@@ -267,7 +269,8 @@ impl SessionStore for ConsoleSessions {
     }
 
     async fn end(&self, client: &Remote, id: &str) -> Result<(), Status> {
-        let (mut user, mut is_replicated) = (None, false);
+        let mut user = None;
+        let mut is_replicated = false;
         self.guard
             .directory
             .sessions

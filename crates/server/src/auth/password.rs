@@ -162,7 +162,8 @@ impl Passwords {
             return Ok(true);
         }
         let account = user.map(|user| user.record.password_hash.clone()).zip(digest);
-        let (passwords, connection) = (self.clone(), remote.verified_password.clone());
+        let passwords = self.clone();
+        let connection = remote.verified_password.clone();
         // The task outlives a client that gives up, so that a wrong password is counted and a right one is cached.
         let task = tokio::spawn(async move {
             let outcome = passwords.verify_in_turn(Attempt { key: key.clone(), password, account }).await;
@@ -235,7 +236,8 @@ mod tests {
         let try_once = |password: &str, remote: &Remote| {
             passwords.verify("ada", Some(&user), password.into(), remote).now_or_never().map(Result::unwrap)
         };
-        let (established, shared) = (connect(1), connect(1));
+        let established = connect(1);
+        let shared = connect(1);
         assert!(passwords.verify("ada", Some(&user), "right".into(), &established).await.unwrap());
         assert_eq!(try_once("right", &shared), Some(true));
 
@@ -254,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_hash_is_salted_and_matches_one_password() {
-        let (one, other) = (hash_blocking(b"correct horse").unwrap(), hash_blocking(b"correct horse").unwrap());
+        let one = hash_blocking(b"correct horse").unwrap();
+        let other = hash_blocking(b"correct horse").unwrap();
         assert!(one.starts_with("$argon2id$") && one != other && !one.contains("horse"));
         assert!(verify_password(&one, "correct horse") && verify_password(&other, "correct horse"));
         assert!(!verify_password(&one, "correct horse ") && !verify_password("", "") && !verify_password("x", "x"));

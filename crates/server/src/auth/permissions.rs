@@ -39,7 +39,12 @@ impl<'a> Permissions<'a> {
         } else {
             user.namespaces.get(namespace)
         };
-        let (configure, write, read, recall, view, browse) = Default::default();
+        let configure = Default::default();
+        let write = Default::default();
+        let read = Default::default();
+        let recall = Default::default();
+        let view = Default::default();
+        let browse = Default::default();
         Permissions {
             user: &user.name,
             is_administrator: user.administrator,

@@ -233,7 +233,8 @@ impl Keys {
     fn parse(file: &Path, content: Vec<u8>) -> Result<Keys, KeysError> {
         let wrong = |problem: String| KeysError::Content { file: file.to_owned(), problem };
         let set: Set = serde_json::from_slice(&content).map_err(|error| wrong(format!("invalid JWKS: {error}")))?;
-        let (mut keys, mut ignored) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut ignored = Vec::new();
         for jwk in &set.keys {
             match Key::parse(jwk).map_err(|problem| wrong(format!("key {}: {problem}", name_of(jwk))))? {
                 Some(key) => keys.push(key),

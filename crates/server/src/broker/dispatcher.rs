@@ -132,8 +132,13 @@ pub struct Subscription {
 impl Dispatcher {
     /// Creates a dispatcher with no streams.
     pub fn new(clock: ClusterClock, metrics: DispatcherMetrics) -> Arc<Dispatcher> {
-        let (attachments, waiters, leads, users_changed, catalog_changed, push_changes, unroutable) =
-            Default::default();
+        let attachments = Default::default();
+        let waiters = Default::default();
+        let leads = Default::default();
+        let users_changed = Default::default();
+        let catalog_changed = Default::default();
+        let push_changes = Default::default();
+        let unroutable = Default::default();
         Arc::new(Dispatcher {
             attachments,
             waiters,
@@ -215,10 +220,13 @@ impl Dispatcher {
         // consumer with extra credit may also need all its deliveries resent when it resumes.
         let (sender, events) =
             mpsc::channel(2 * STREAM_CREDIT_MAX + CONSUMER_LEASES_MAX as usize + STREAM_CONSUMERS_MAX);
-        let (inline, ended) = Default::default();
+        let inline = Default::default();
+        let ended = Default::default();
         let sink = Sink { events: sender, inline, flow, ended };
         self.metrics.streams.inc();
-        let (backlog, backlog_bytes, attachments) = Default::default();
+        let backlog = Default::default();
+        let backlog_bytes = Default::default();
+        let attachments = Default::default();
         Subscription { dispatcher: self.clone(), sink: Arc::new(sink), events, backlog, backlog_bytes, attachments }
     }
 
@@ -515,7 +523,12 @@ mod tests {
         let message = Arc::new(message);
         for sequence in 0..MESSAGES as u64 {
             let message = Some(message.clone());
-            let (token, delivery_count, requeued, due_at_ms, deadline_ms, bytes) = Default::default();
+            let token = Default::default();
+            let delivery_count = Default::default();
+            let requeued = Default::default();
+            let due_at_ms = Default::default();
+            let deadline_ms = Default::default();
+            let bytes = Default::default();
             let delivery = Delivery {
                 queue: 1,
                 key_due_ms: 0,

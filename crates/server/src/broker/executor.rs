@@ -130,7 +130,8 @@ impl Executor {
     /// Commits a command. Fails on a timeout or a loss of leadership, as described in [`Self::in_tenure`].
     pub async fn commit(&self, mut command: Command) -> Result<Reply, RequestError> {
         if let Some(producer) = command.producer_mut().filter(|it| !it.position.is_empty()) {
-            let (id, sequence) = (producer.producer_id.clone(), producer.sequence);
+            let id = producer.producer_id.clone();
+            let sequence = producer.sequence;
             // Box this future, so that it does not enlarge that of every other command.
             return Box::pin(self.commit_in_order(command, id, sequence)).await;
         }

@@ -24,7 +24,8 @@ impl World {
         let mut snapshot = Snapshot::new();
         for &name in ALL_QUEUES {
             for state in [MessageState::Scheduled, MessageState::Ready, MessageState::Leased, MessageState::Retained] {
-                let (filter, cursor) = Default::default();
+                let filter = Default::default();
+                let cursor = Default::default();
                 let browse = Browse { queue: name.into(), state, filter, cursor, limit: usize::MAX, with_bodies: true };
                 let Ok(page) = self.machine.browse(&self.store, &browse).unwrap() else { break };
                 let own = page.messages.into_iter().filter(|it| it.record.content.body == "root");
@@ -110,7 +111,8 @@ impl World {
 }
 
 fn check((grants, steps): (Grants, Vec<(User, Op)>), flaw: Option<Flaw>) -> TestCaseResult {
-    let (mut world, mut before) = (World::new(grants, flaw), Snapshot::new());
+    let mut world = World::new(grants, flaw);
+    let mut before = Snapshot::new();
     for step in &steps {
         world.record_routes(step.0, &step.1);
         let routes = world.protected_routes(&before);
@@ -140,7 +142,8 @@ fn the_property_fails_without_any_one_check() {
         (Flaw::NoReadOnRouteSource, "eve reads"),
         (Flaw::UncheckedRouteRemoval, "cut off"),
     ] {
-        let (mut runner, scenario) = (TestRunner::deterministic(), scenario());
+        let mut runner = TestRunner::deterministic();
+        let scenario = scenario();
         let mut failures =
             (0..1024).filter_map(|_| check(scenario.new_tree(&mut runner).unwrap().current(), Some(flaw)).err());
         assert!(failures.any(|failure| failure.to_string().contains(symptom)), "{flaw:?} went unnoticed");

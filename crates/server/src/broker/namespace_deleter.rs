@@ -29,7 +29,8 @@ pub struct NamespaceDeleter {
 impl NamespaceDeleter {
     /// Creates the deleter from the resources of the system group.
     pub fn new(system: &Resources) -> Self {
-        let (cluster_view, catalog_sync) = (system.cluster_view.clone(), system.catalog_sync.clone());
+        let cluster_view = system.cluster_view.clone();
+        let catalog_sync = system.catalog_sync.clone();
         Self { executor: Executor::new(system), cluster_view, catalog_sync }
     }
 
@@ -102,7 +103,9 @@ mod tests {
     #[test]
     fn a_deletion_needs_enough_nodes_to_break_every_possible_majority() {
         let record = |nodes: &[NodeId], joining: &[NodeId], leaving: &[NodeId]| {
-            let (nodes, joining, leaving) = (nodes.to_vec(), joining.to_vec(), leaving.to_vec());
+            let nodes = nodes.to_vec();
+            let joining = joining.to_vec();
+            let leaving = leaving.to_vec();
             NamespaceRecord { nodes, joining, leaving, ..NamespaceRecord::default() }
         };
         assert!(could_commit(&record(&[1], &[], &[]), &[1]));

@@ -67,23 +67,23 @@ operations! {
         AckRequest => leases.ack, Traffic, |it| vec![Read(&it.queue)];
         NackRequest => leases.nack, Traffic, |it| vec![Read(&it.queue)];
         ExtendRequest => leases.extend, Traffic, |it| vec![Read(&it.queue)];
-        TransactRequest => publish.transact, Traffic, |it| {
+        TransactRequest => publish.transact, Traffic, |request| {
             // An empty transaction names no queue, but it can create a durable producer.
-            let empty = (it.acks.is_empty() && it.messages.is_empty()).then_some(AnyChange);
-            it.acks.iter().map(|it| Read(&it.queue)).chain(targets(&it.messages)).chain(empty).collect()
+            let empty = (request.acks.is_empty() && request.messages.is_empty()).then_some(AnyChange);
+            request.acks.iter().map(|ack| Read(&ack.queue)).chain(targets(&request.messages)).chain(empty).collect()
         };
         // Producer IDs are scoped to the caller.
         GetProducerRequest => producers.get_producer, Status, |_| vec![User];
         GetOutcomeRequest => producers.get_outcome, Status, |_| vec![User];
         ListProducersRequest => producers.list_producers, Status, |_| vec![User];
-        DeleteProducerRequest => producers.delete_producer, Change, |it| {
-            vec![if it.user.is_some() { Administrator } else { AnyChange }]
+        DeleteProducerRequest => producers.delete_producer, Change, |request| {
+            vec![if request.user.is_some() { Administrator } else { AnyChange }]
         };
         GetQueueCountsRequest => queues.get_queue_counts, Status, |it| vec![viewed(&it.queue)];
         // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
-        DeclareScheduleRequest => schedules.declare_schedule, Change, |it| {
-            let message = it.definition.as_ref().and_then(|it| it.message.as_ref());
-            std::iter::once(Configure(&it.schedule)).chain(message.into_iter().flat_map(targets_of)).collect()
+        DeclareScheduleRequest => schedules.declare_schedule, Change, |request| {
+            let message = request.definition.as_ref().and_then(|definition| definition.message.as_ref());
+            std::iter::once(Configure(&request.schedule)).chain(message.into_iter().flat_map(targets_of)).collect()
         };
         DeleteScheduleRequest => schedules.delete_schedule, Change, |it| vec![Configure(&it.schedule)];
         PauseScheduleRequest => schedules.pause_schedule, Change, |it| vec![Configure(&it.schedule)];
@@ -126,9 +126,9 @@ operations! {
             _ => vec![viewed(&it.queue)],
         };
         // Exchange requests. A binding requires read permission on its source and write permission on its destination.
-        DeclareExchangeRequest => exchanges.declare_exchange, Change, |it| {
+        DeclareExchangeRequest => exchanges.declare_exchange, Change, |request| {
             // Standard exchanges are created on first use. The handler checks the alternate exchange.
-            vec![if is_standard_declaration(it) { Admitted } else { Configure(&it.exchange) }]
+            vec![if is_standard_declaration(request) { Admitted } else { Configure(&request.exchange) }]
         };
         DeleteExchangeRequest => exchanges.delete_exchange, Change, |it| vec![Configure(&it.exchange)];
         ListExchangesRequest => exchanges.list_exchanges, Status,
@@ -144,8 +144,8 @@ operations! {
         // Outboxes are scoped to the caller.
         ReportOutboxRequest => outboxes.report_outbox, Traffic, |_| vec![AnyChange];
         ListOutboxesRequest => outboxes.list_outboxes, Status, |_| vec![Admitted];
-        DeleteOutboxRequest => outboxes.delete_outbox, Change, |it| {
-            vec![if it.user.is_some() { Administrator } else { AnyChange }]
+        DeleteOutboxRequest => outboxes.delete_outbox, Change, |request| {
+            vec![if request.user.is_some() { Administrator } else { AnyChange }]
         };
         // Operations on stored messages. The recall permission also covers messages published by other users.
         RecallRequest => inventory.recall, Targeted, |it| recalled(it.target.as_ref());
@@ -164,10 +164,10 @@ operations! {
         // moving them to a queue that they can read.
         RetryRequest => inventory.retry, Targeted, |it| recalled(it.target.as_ref());
         RetryMatchingRequest => inventory.retry_matching, Change, |it| selected(it.selection.as_ref());
-        MoveMatchingRequest => inventory.move_matching, Change, |it| {
-            let mut needs = selected(it.selection.as_ref());
-            needs.extend(it.selection.iter().flat_map(named_queues).map(Read));
-            needs.push(Write(&it.to_queue));
+        MoveMatchingRequest => inventory.move_matching, Change, |request| {
+            let mut needs = selected(request.selection.as_ref());
+            needs.extend(request.selection.iter().flat_map(named_queues).map(Read));
+            needs.push(Write(&request.to_queue));
             needs
         };
         GetMessageRequest => inventory.get_message, Content, |it| vec![Browse(&it.queue)];

@@ -120,7 +120,8 @@ impl<M: Message + 'static> Output<M> {
     /// Creates an `Output` and the response stream that it feeds. Before yielding queued deliveries, the stream checks
     /// that this node is still the leader, in case the process was suspended and lost leadership in the meantime.
     pub(super) fn open(flow: Flow, standing: LeaderLease, encoding: Encoding) -> (Self, MessageStream<Content<M>>) {
-        let ((chunks, receiver), progress) = (mpsc::channel(CHUNKS_MAX), Arc::new(Progress::default()));
+        let (chunks, receiver) = mpsc::channel(CHUNKS_MAX);
+        let progress = Arc::new(Progress::default());
         let reader = Reader { receiver, standing, progress: progress.clone(), rest: Bytes::new() };
         (Output { encoding, flow, chunks, progress }, MessageStream::new(futures::stream::unfold(reader, Reader::next)))
     }

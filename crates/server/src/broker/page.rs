@@ -25,7 +25,8 @@ impl<T> Page<T> {
         page_size: usize,
         bytes_of: impl Fn(&T) -> usize,
     ) -> Page<T> {
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut bytes = 0;
         for item in all {
             if items.len() == page_size || bytes >= PAGE_BYTES_MAX {
                 return Page { items, has_more: true };

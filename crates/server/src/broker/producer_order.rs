@@ -105,7 +105,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn calls_proceed_in_order_and_a_gap_times_out() {
-        let (order, proceeded) = (&ProducerOrder::default(), &Mutex::new(Vec::new()));
+        let order = &ProducerOrder::default();
+        let proceeded = &Mutex::new(Vec::new());
         let calls = [5, 3, 2, 1].map(|sequence| async move {
             let call = order.enter("p", sequence);
             let is_next = call.wait().await;

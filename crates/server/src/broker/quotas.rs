@@ -134,7 +134,8 @@ impl WriteAdmission {
 
     async fn growth(&self, acks: &[Ack], messages: &[PublishMessage]) -> Result<Growth, RequestError> {
         let permit = self.executor.read_permit(Consistency::Stale).await?;
-        let (acks, messages) = (acks.to_vec(), messages.to_vec());
+        let acks = acks.to_vec();
+        let messages = messages.to_vec();
         Ok(permit.read(move |machine, store| machine.growth(store, &acks, &messages)).await??)
     }
 

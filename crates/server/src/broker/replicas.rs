@@ -120,8 +120,10 @@ impl Replicas {
     /// Returns whether this node has a replica, other than that of `default`, whose leader it is or is connected to.
     /// Only namespaces on at least `nodes_min` nodes count.
     pub fn serves_any(&self, nodes_min: usize) -> bool {
-        let (system, leads) = (self.cluster_view.system(), self.cluster_view.leads());
-        let (catalog, own) = (self.cluster_view.catalog(), system.reports.own());
+        let system = self.cluster_view.system();
+        let leads = self.cluster_view.leads();
+        let catalog = self.cluster_view.catalog();
+        let own = system.reports.own();
         let is_served = |leader: &NodeId| *leader == system.node_id || own.connected.contains(leader);
         let mut hosted =
             catalog.namespaces().filter(|it| it.nodes.len() >= nodes_min && self.get(it.group_id).is_some());
@@ -131,7 +133,8 @@ impl Replicas {
     /// Returns the namespaces whose local replica counts toward a quorum, but cannot vote or is still catching up.
     /// The node must have caught up with the catalog, because a stale catalog may omit namespaces.
     pub fn awaited(&self) -> Vec<String> {
-        let (catalog, leads) = (self.cluster_view.catalog(), self.cluster_view.leads());
+        let catalog = self.cluster_view.catalog();
+        let leads = self.cluster_view.leads();
         let node_id = self.cluster_view.system().node_id;
         // A replica that is moving away keeps its vote until the move completes.
         let own: Vec<_> =

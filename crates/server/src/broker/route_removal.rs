@@ -15,7 +15,8 @@ pub async fn authorize(executor: &Executor, caller: &Caller, removal: &Command) 
     if caller.recall_pattern().is_none() {
         return Ok(());
     }
-    let (user, removal) = (caller.clone(), removal.clone());
+    let user = caller.clone();
+    let removal = removal.clone();
     let check = move |machine: &Machine, _: &_| user.with_permissions(|meets| is_permitted(machine, &removal, meets));
     if executor.read_permit(Consistency::Linearizable).await?.read(check).await? {
         return Ok(());

@@ -114,7 +114,8 @@ fn size_at_most(field: &str, bytes: usize, max: usize) -> Checked<()> {
     if bytes <= max {
         return Ok(());
     }
-    let (limit, got) = (format_bytes(max as u64), format_bytes(bytes as u64));
+    let limit = format_bytes(max as u64);
+    let got = format_bytes(bytes as u64);
     // Show the exact size if rounding would make it look equal to the limit.
     let got = if got == limit { format!("{bytes} bytes, {} too many", bytes - max) } else { got };
     invalid(field, format!("must be at most {limit} (got {got})"))
@@ -176,7 +177,8 @@ fn is_duration(field: &str) -> bool {
 }
 
 fn duration_out_of_range(value_ms: i64, min_ms: u64, max_ms: u64) -> String {
-    let (min, max) = (format_duration(min_ms), format_duration(max_ms));
+    let min = format_duration(min_ms);
+    let max = format_duration(max_ms);
     let sign = if value_ms < 0 { "-" } else { "" };
     let got = format!("{sign}{}", format_duration(value_ms.unsigned_abs()));
     // Show the exact value if rounding would make it look equal to a limit.
@@ -204,7 +206,8 @@ fn time(field: &str, value: i64, now_ms: u64) -> Checked<u64> {
     near(value).map_err(|error| {
         let in_milliseconds = value.checked_mul(1000).filter(|value| near(*value).is_ok());
         let hint = in_milliseconds.map(|value| format!("; this looks like seconds, did you mean {value}?"));
-        let (horizon, hint) = (format_duration(HORIZON_MS), hint.unwrap_or_default());
+        let horizon = format_duration(HORIZON_MS);
+        let hint = hint.unwrap_or_default();
         let problem = format!("must be within {horizon} of now (got Unix time {value} ms){hint}");
         Invalid { problem, ..error }
     })

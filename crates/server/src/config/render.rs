@@ -64,7 +64,8 @@ pub fn example() -> String {
 /// Describes the valid range of a numeric setting.
 fn range(setting: &Setting) -> Option<String> {
     let limits = setting.limits.as_ref()?;
-    let (min, max) = (quantity(setting.key, *limits.start()), quantity(setting.key, *limits.end()));
+    let min = quantity(setting.key, *limits.start());
+    let max = quantity(setting.key, *limits.end());
     Some(if *limits.end() < i64::MAX as u64 { format!("{min} to {max}") } else { format!("{min} or greater") })
 }
 

@@ -356,7 +356,8 @@ pub(super) async fn peek_namespace(call: &Call, requests: &mut Body) -> Result<O
         true => GetMetricsRequest::decode(message).ok().and_then(|asked| asked.scaled_object_ref),
         false => ScaledObjectRef::decode(message).ok(),
     };
-    let (object, of_call) = (object.unwrap_or_default(), call.named_namespace());
+    let object = object.unwrap_or_default();
+    let of_call = call.named_namespace();
     let name = validate::scaled_namespace(&object, of_call.as_deref()).ok().flatten();
     Ok(name.map(str::to_owned))
 }

@@ -56,14 +56,16 @@ impl GrpcService {
         system: &Resources,
         client_port: u16,
     ) -> Arc<GrpcService> {
-        let (in_flight, identity) = (system.in_flight.clone(), system.group.identity.clone());
+        let in_flight = system.in_flight.clone();
+        let identity = system.group.identity.clone();
         Arc::new(GrpcService { router, standard_services, in_flight, identity, client_port })
     }
 
     /// Returns the gRPC routes to serve on `port`.
     pub fn routes(self: Arc<Self>, port: Port) -> Routes {
         let serve = move |request: axum::extract::Request| {
-            let (service, deadline) = (self.clone(), Deadline::new(request.headers()));
+            let service = self.clone();
+            let deadline = Deadline::new(request.headers());
             async move {
                 let call = Box::pin(service.call(port, deadline.at(), request.map(Body::new)));
                 let mut response = deadline.wait_for(call).await.and_then(|it| it).unwrap_or_else(Status::into_http);
@@ -96,7 +98,8 @@ impl GrpcService {
                 self.router.admit_forwarded(call).await?
             }
         };
-        let (permit, leadership) = (admitted.permit.clone(), admitted.target.leadership.clone());
+        let permit = admitted.permit.clone();
+        let leadership = admitted.target.leadership.clone();
         let requests = Body::new(StreamBody::new(permit.guard_requests(frames)));
         let mut response =
             permit.guard(self.respond(port, deadline, &mut admitted, requests)).await.unwrap_or_else(Status::into_http);
@@ -149,7 +152,8 @@ impl GrpcService {
         admitted: &mut Admitted,
         mut requests: Body,
     ) -> Result<Response<Body>, Status> {
-        let (call, principal) = (&admitted.call, admitted.call.principal());
+        let call = &admitted.call;
+        let principal = admitted.call.principal();
         let hop = if port == Port::Client { Hop::Direct } else { Hop::FromFollower };
         if admitted.target.local.is_some() {
             requests = Body::new(self.in_flight.meter_requests(principal.clone(), call.is_stream(), hop, requests));

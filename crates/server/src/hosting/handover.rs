@@ -63,7 +63,9 @@ pub(super) async fn run(context: &HostingContext) {
     let debounce = |timeouts: u32| Debounce { time: election_timeout * timeouts, last_clear: Instant::now() };
     // Nodes notice a peer's start or failure at slightly different times, a compaction needs space only briefly, and an
     // election in `default` must not move every other leader.
-    let (mut connections, mut room, mut catalog) = (debounce(2), debounce(2), debounce(10));
+    let mut connections = debounce(2);
+    let mut room = debounce(2);
+    let mut catalog = debounce(10);
     loop {
         tokio::time::sleep(INTERVAL).await;
         let handicaps = Handicaps {
@@ -81,7 +83,9 @@ pub(super) async fn run(context: &HostingContext) {
 }
 
 async fn hand_over(group: Group, handicaps: Handicaps) {
-    let (group_id, voters, heard) = (group.group_id, voters(&group), group.reports.subscribe().borrow().clone());
+    let group_id = group.group_id;
+    let voters = voters(&group);
+    let heard = group.reports.subscribe().borrow().clone();
     // The leader of `default` has the newest catalog by definition.
     let handicaps = Handicaps { lacks_catalog: handicaps.lacks_catalog && !group.is_system(), ..handicaps };
     let fitness = |node_id: NodeId| {

@@ -54,14 +54,17 @@ struct ReplicaState {
 pub(super) async fn run(context: &HostingContext) {
     let HostingContext { cluster_view, stopping, replicas, metrics, .. } = context;
     let system = cluster_view.system();
-    let (mut report_updates, mut catalogs, mut running) =
-        (system.reports.subscribe(), cluster_view.catalogs(), replicas.watch());
+    let mut report_updates = system.reports.subscribe();
+    let mut catalogs = cluster_view.catalogs();
+    let mut running = replicas.watch();
     let mut state: BTreeMap<GroupId, ReplicaState> = BTreeMap::new();
     // Only a limited number of Raft groups may run their timers at once, so the groups take turns. Each turn is long
     // enough for several elections.
-    let (mut turns, slot_time) =
-        (TimerSlots::default(), Duration::from_millis(system.raft().config().election_timeout_max) * 5);
-    let (mut last_full_pass, mut has_updates, mut all_hibernated) = (Instant::now(), true, false);
+    let mut turns = TimerSlots::default();
+    let slot_time = Duration::from_millis(system.raft().config().election_timeout_max) * 5;
+    let mut last_full_pass = Instant::now();
+    let mut has_updates = true;
+    let mut all_hibernated = false;
     loop {
         has_updates |= last_full_pass.elapsed() >= HIBERNATED_INTERVAL || catalogs.has_changed().unwrap_or(false);
         if has_updates {
@@ -71,17 +74,19 @@ pub(super) async fn run(context: &HostingContext) {
         let has_activity =
             system.hibernation().timers().activity().take_changed() || running.has_changed().unwrap_or(false);
         if has_updates || has_activity || !all_hibernated || is_ineligible != system.reports.own().is_ineligible {
-            let (peer_reports, catalog) =
-                (report_updates.borrow_and_update().clone(), catalogs.borrow_and_update().clone());
+            let peer_reports = report_updates.borrow_and_update().clone();
+            let catalog = catalogs.borrow_and_update().clone();
             let members = cluster_view.members();
             let mut report = Report { is_ineligible, ..Report::default() };
-            let (mut hibernated, mut timer_requests) = (0, BTreeSet::new());
+            let mut hibernated = 0;
+            let mut timer_requests = BTreeSet::new();
             let running = running.borrow_and_update();
             if running.has_changed() {
                 state.retain(|group_id, _| running.contains_key(group_id));
             }
             for (group_id, replica) in running.iter() {
-                let (state, group) = (state.entry(*group_id).or_default(), &replica.resources.group);
+                let state = state.entry(*group_id).or_default();
+                let group = &replica.resources.group;
                 let mut hibernates = group.hibernation().is_hibernated();
                 if (has_updates || !hibernates)
                     && let Some(record) = catalog.by_group_id(*group_id)

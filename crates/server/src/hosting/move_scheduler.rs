@@ -41,7 +41,8 @@ pub(super) async fn run(cluster_view: &ClusterView, metrics: &HostingMetrics, mo
 /// more work soon.
 async fn step(cluster_view: &ClusterView, metrics: &HostingMetrics, move_bytes_per_second: u64) -> bool {
     let _planning = cluster_view.planning().await;
-    let (catalog, leads) = (cluster_view.catalog(), cluster_view.leads());
+    let catalog = cluster_view.catalog();
+    let leads = cluster_view.leads();
     metrics.leaderless.set(catalog.namespaces().filter(|record| !leads.contains_key(&record.group_id)).count() as i64);
     if let Some(NamespaceRecord { name, group_id, epoch, .. }) = arrived(&catalog, &leads) {
         if commit(cluster_view, Command::SettleNamespace(SettleNamespace { group_id: *group_id, epoch: *epoch })).await
@@ -55,7 +56,8 @@ async fn step(cluster_view: &ClusterView, metrics: &HostingMetrics, move_bytes_p
         // Cancel the drain, because the node has been removed from the cluster.
         return commit(cluster_view, Command::DrainNode(DrainNode { node_id, cancel: true })).await;
     }
-    let (mut placed, now_ms) = (placed(&catalog, &leads), cluster_view.system().clock.now_ms());
+    let mut placed = placed(&catalog, &leads);
+    let now_ms = cluster_view.system().clock.now_ms();
     for (group, record) in placed.iter_mut().zip(catalog.namespaces()) {
         let taken = Duration::from_millis(now_ms.saturating_sub(record.placed_at_ms));
         group.is_overdue = is_overdue(group, taken, move_bytes_per_second);

@@ -108,22 +108,27 @@ impl ReplicaManager {
     /// caused by corruption do not stop the manager.
     pub async fn run(self) -> String {
         let host = Arc::new(self);
-        let (cluster_view, node_id) = (&host.resources.cluster_view, host.resources.group.node_id);
+        let cluster_view = &host.resources.cluster_view;
+        let node_id = host.resources.group.node_id;
         let mut stored = match host.storage.groups() {
             Ok(stored) => stored,
             Err(error) => return format!("failed to list the replicas: {error}"),
         };
         stored.remove(&DEFAULT_GROUP);
-        let (mut catalogs, mut is_current) = (cluster_view.catalogs(), false);
+        let mut catalogs = cluster_view.catalogs();
+        let mut is_current = false;
         let view = watch::Sender::new(CatalogView { node_id, catalog: cluster_view.catalog(), is_current });
         let opens = Arc::new(Semaphore::new(CONCURRENT_OPENS));
-        let (mut supervisors, mut supervised) = (JoinSet::new(), BTreeSet::new());
+        let mut supervisors = JoinSet::new();
+        let mut supervised = BTreeSet::new();
         loop {
             let catalog = catalogs.borrow_and_update().clone();
             view.send_replace(CatalogView { node_id, catalog: catalog.clone(), is_current });
             let assigned = catalog.namespaces().filter(|record| record.is_on(node_id)).map(|record| record.group_id);
             for group_id in assigned.chain(std::mem::take(&mut stored)).filter(|id| supervised.insert(*id)) {
-                let (host, view, opens) = (host.clone(), view.subscribe(), opens.clone());
+                let host = host.clone();
+                let view = view.subscribe();
+                let opens = opens.clone();
                 let supervisor = Supervisor { host, group_id, view, opens, faults: Vec::new(), offline: None };
                 supervisors.spawn(supervisor.run().instrument(tracing::info_span!("replica", group_id)));
             }
@@ -152,9 +157,11 @@ impl ReplicaManager {
 
     /// Starts Raft for a replica whose stores are open, and makes the replica reachable by peers and clients.
     async fn start(&self, record: &NamespaceRecord, stores: ReplicaStores) -> Result<Group, GroupError> {
-        let (group_id, gate) = (record.group_id, stores.gate.clone());
+        let group_id = record.group_id;
+        let gate = stores.gate.clone();
         let snapshot_directory = stores.state.snapshot_directory().to_owned();
-        let (system, registry) = (&self.resources, Registry::new());
+        let system = &self.resources;
+        let registry = Registry::new();
         let clock = system.clock.for_namespace();
         let dispatcher = Dispatcher::new(clock.clone(), DispatcherMetrics::register(&registry)?);
         let published = PublishMetrics::register(&registry)?;
@@ -179,7 +186,8 @@ impl ReplicaManager {
             group.hibernation().timers().clone(),
         );
         group.spawn(recovery::complete(group.clone(), self.storage.clone(), self.recovery.clone()));
-        let (namespace, access) = (Namespace::new(&record.name, record.quotas), system.access.within(&record.name));
+        let namespace = Namespace::new(&record.name, record.quotas);
+        let access = system.access.within(&record.name);
         group.spawn(count_usage(group.clone(), namespace.clone()));
         let resources = Resources {
             group: group.clone(),
@@ -236,7 +244,8 @@ impl Supervisor {
     async fn run(mut self) -> Result<GroupId, String> {
         loop {
             let view = self.view.borrow().clone();
-            let (placement, record) = (view.placement(self.group_id), view.catalog.by_group_id(self.group_id).cloned());
+            let placement = view.placement(self.group_id);
+            let record = view.catalog.by_group_id(self.group_id).cloned();
             drop(view);
             if placement.is_current && placement.assignment == Assignment::Unknown {
                 tracing::warn!("the catalog has no record of this replica; its files are kept but not used");
@@ -266,7 +275,8 @@ impl Supervisor {
         placement: Placement,
         record: Option<Arc<NamespaceRecord>>,
     ) -> Result<Option<Group>, ReplicaError> {
-        let (host, group_id) = (&self.host, self.group_id);
+        let host = &self.host;
+        let group_id = self.group_id;
         let _permit = self.opens.acquire().await;
         if let Some(origin) = record.as_ref().map(|record| record.origin).filter(|origin| *origin != 0) {
             host.storage.on_disk(move |storage| storage.directories.adopt_restored(origin, group_id)).await?;
@@ -360,7 +370,8 @@ async fn signal_election(mut leadership: watch::Receiver<Leadership>, elected: A
 async fn count_usage(group: Group, namespace: Namespace) {
     // The first report of a restored namespace can precede the first count.
     namespace.set_paused(group.read(Consistency::Stale, dwell_machine::Machine::is_paused).await.unwrap_or_default());
-    let (mut leadership, mut counted_at) = (group.leadership.clone(), 0);
+    let mut leadership = group.leadership.clone();
+    let mut counted_at = 0;
     while leadership.wait_for(|now| now.is_local).await.is_ok() {
         let Some(applied) = group.progress().applied_beyond(counted_at).await else { return };
         counted_at = applied;

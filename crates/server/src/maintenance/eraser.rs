@@ -89,7 +89,9 @@ impl Eraser {
     /// Erases until the system group stops.
     pub async fn run(self, files: NodeFiles) {
         blocking::in_place(|| self.load(&files.directory));
-        let (mut incomplete, mut retry_at, mut retry_delay) = (None::<Pass>, Instant::now(), RETRY_MIN);
+        let mut incomplete = None::<Pass>;
+        let mut retry_at = Instant::now();
+        let mut retry_delay = RETRY_MIN;
         let mut period = staggered_period(self.interval, rand::random());
         while let Ok(request_id) =
             files.cluster_view.system().read(Consistency::Stale, Machine::erasure_request_id).await
@@ -106,12 +108,15 @@ impl Eraser {
                 period = staggered_period(self.interval, rand::random());
                 let record = ErasureRecord { request_id: request_id.max(attempted_id), started_at_ms: wall_clock_ms() };
                 let patience = archive_patience(self.interval, self.state.lock().age(), request_id > attempted_id);
-                (incomplete, retry_at, retry_delay) = (Some(Pass::new(record, patience)), Instant::now(), RETRY_MIN);
+                incomplete = Some(Pass::new(record, patience));
+                retry_at = Instant::now();
+                retry_delay = RETRY_MIN;
             }
             if let Some(mut pass) = incomplete.take_if(|_| Instant::now() >= retry_at)
                 && !self.attempt(&mut pass, &files).await
             {
-                (incomplete, retry_at) = (Some(pass), Instant::now() + retry_delay);
+                incomplete = Some(pass);
+                retry_at = Instant::now() + retry_delay;
                 retry_delay = (retry_delay * 2).min(self.interval / 16).clamp(RETRY_MIN, RETRY_MAX);
             }
             sleep(POLL_INTERVAL).await;
@@ -129,9 +134,11 @@ impl Eraser {
             Some(first) => tracing::warn!(problems = problems.len(), %first, "erasure is incomplete; retrying"),
             None => tracing::info!(elapsed_s = pass.started.elapsed().as_secs(), "erased deleted data"),
         }
-        let (is_complete, mut state) = (problems.is_empty(), self.state.lock());
+        let is_complete = problems.is_empty();
+        let mut state = self.state.lock();
         if is_complete {
-            (state.age, state.measured_at) = (Duration::ZERO, pass.started);
+            state.age = Duration::ZERO;
+            state.measured_at = pass.started;
         }
         state.status.attempted_request_id = pass.record.request_id;
         state.status.problems = problems;

@@ -170,7 +170,8 @@ impl Restorer {
         // Use a separate corruption signal, so that a corrupt backup is not mistaken for corruption in this node's own
         // data.
         let resources = resources.reporting_to(CorruptionSignal::default());
-        let (guard, ended) = Default::default();
+        let guard = Default::default();
+        let ended = Default::default();
         let restorer =
             Restorer(Arc::new(Inner { cluster_view, directories, resources, watermarks, guard, ended, outcomes }));
         let sweeping = restorer.clone();
@@ -206,7 +207,8 @@ impl Restorer {
 
     async fn sweep(&self) -> Result<(), NamespaceRestoreError> {
         let _guard = self.0.guard.lock().await;
-        let (directories, cluster_view) = (self.0.directories.clone(), &self.0.cluster_view);
+        let directories = self.0.directories.clone();
+        let cluster_view = &self.0.cluster_view;
         let mut origins = directories.restored()?;
         if origins.is_empty() {
             return Ok(());

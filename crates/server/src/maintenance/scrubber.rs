@@ -127,7 +127,8 @@ impl Scrubber {
     }
 
     async fn scrub(&self, group: Group, status: &watch::Sender<ScrubStatus>) -> Result<Outcome, ScrubError> {
-        let (mut scrub, mut outcome) = (ReplicaScrub::start(group).await?, Outcome::Clean);
+        let mut scrub = ReplicaScrub::start(group).await?;
+        let mut outcome = Outcome::Clean;
         while !scrub.is_finished() {
             if status.is_closed() {
                 return Err(ScrubError::Stopped);

@@ -39,7 +39,9 @@ impl ClusterView {
     /// Starts tracking the namespace catalog, which is stored in the system Raft group. The caller must notify
     /// `changed` whenever the catalog may have changed.
     pub async fn start(system: Group, changed: Arc<Notify>, replace_after: Option<Duration>) -> ClusterView {
-        let (catalog, refreshing, planning) = Default::default();
+        let catalog = Default::default();
+        let refreshing = Default::default();
+        let planning = Default::default();
         let cluster_view = ClusterView(Arc::new(Inner { system, catalog, refreshing, planning, replace_after }));
         cluster_view.refresh().await;
         let follower = cluster_view.clone();

@@ -80,7 +80,8 @@ impl Reachability {
 /// Returns the suffix for the error of a call that reached no leader. It names the missing nodes, and the remedy if the
 /// namespace has no majority without them. `namespace` is `None` for `default`.
 pub fn outage_suffix(cluster_view: &ClusterView, namespace: Option<&str>) -> String {
-    let (nodes, catalog) = (Reachability::of(cluster_view), cluster_view.catalog());
+    let nodes = Reachability::of(cluster_view);
+    let catalog = cluster_view.catalog();
     let record = namespace.and_then(|name| catalog.get(name)).map(|record| &**record);
     match nodes.explain(&nodes.needed_by(record)) {
         Some(outage) => format!("; {outage}"),
@@ -118,9 +119,12 @@ pub async fn log_outages(cluster_view: &ClusterView) {
 
 /// Returns the names of the namespaces without a majority, and a description of their outage.
 fn current_outage(cluster_view: &ClusterView) -> Option<(Vec<String>, String)> {
-    let (nodes, catalog, leads) = (Reachability::of(cluster_view), cluster_view.catalog(), cluster_view.leads());
+    let nodes = Reachability::of(cluster_view);
+    let catalog = cluster_view.catalog();
+    let leads = cluster_view.leads();
     let leaderless = catalog.namespaces().filter(|record| !leads.contains_key(&record.group_id));
-    let (mut names, mut missing) = (Vec::new(), BTreeSet::new());
+    let mut names = Vec::new();
+    let mut missing = BTreeSet::new();
     for record in std::iter::once(None).chain(leaderless.map(|record| Some(&**record))) {
         let needed = nodes.needed_by(record);
         if !needed.is_empty() {
@@ -138,7 +142,9 @@ mod tests {
     #[test]
     fn a_moving_namespace_needs_a_majority_of_old_and_new_nodes() {
         let without = |gone: &[NodeId], nodes: &[NodeId], joining: &[NodeId], leaving: &[NodeId]| {
-            let (nodes, joining, leaving) = (nodes.to_vec(), joining.to_vec(), leaving.to_vec());
+            let nodes = nodes.to_vec();
+            let joining = joining.to_vec();
+            let leaving = leaving.to_vec();
             let record = NamespaceRecord { nodes, joining, leaving, ..NamespaceRecord::default() };
             keeps_majority(&record, |voter| !gone.contains(voter))
         };

@@ -215,7 +215,8 @@ impl Namespace {
     }
 
     fn check(&self, quota: Quota, quotas: &Quotas, usage: &Usage) -> Result<(), QuotaReached> {
-        let (used, limit) = (quota.used(usage), quota.limit(quotas));
+        let used = quota.used(usage);
+        let limit = quota.limit(quotas);
         if limit == 0 || used < limit {
             return Ok(());
         }

@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn a_namespace_without_a_leader_is_awaited_only_at_startup() {
         for state in [Opening, Damaged, Applied(at(1, 1))] {
-            let (mut starting, mut done) = (CatchUp::AwaitingLeader, CatchUp::Done);
+            let mut starting = CatchUp::AwaitingLeader;
+            let mut done = CatchUp::Done;
             assert!(starting.must_wait(state, None, Duration::ZERO));
             assert!(!starting.must_wait(state, None, LEADER_TIMEOUT));
             assert!(starting.must_wait(state, Some(at(2, 5)), LEADER_TIMEOUT), "a leader was elected after all");

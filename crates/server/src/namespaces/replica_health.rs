@@ -108,7 +108,8 @@ impl ReplicaHealth {
     /// Describes the replica's problem, or returns `None` if the replica is healthy. The description includes the
     /// namespace name.
     pub fn describe(&self, group: &Group) -> Option<String> {
-        let (fault, catalog) = (self.fault(group)?, self.0.cluster_view.catalog());
+        let fault = self.fault(group)?;
+        let catalog = self.0.cluster_view.catalog();
         let name = if group.is_system() { DEFAULT_NAMESPACE } else { &catalog.by_group_id(group.group_id)?.name };
         Some(format!("cannot follow the leader of namespace `{name}`: {fault}"))
     }
@@ -130,7 +131,8 @@ impl ReplicaHealth {
     }
 
     fn observe(&self, groups: &[Group], system_commit: Option<u64>) {
-        let (catalog, leads) = (self.0.cluster_view.catalog(), self.0.cluster_view.leads());
+        let catalog = self.0.cluster_view.catalog();
+        let leads = self.0.cluster_view.leads();
         let leader_commit = |group: &Group| {
             if group.is_system() {
                 return system_commit.filter(|_| self.0.cluster_view.members().contains_key(&group.node_id));
@@ -190,7 +192,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_replica_is_stalled_only_if_it_stays_behind_without_progress() {
-        let (idle, behind) = (Lag::observe(None, 5, 5), Lag::observe(None, 5, 6));
+        let idle = Lag::observe(None, 5, 5);
+        let behind = Lag::observe(None, 5, 6);
         tokio::time::advance(STALL_TIMEOUT).await;
         let stall = |previous, applied| Lag::observe(previous, applied, 9).unwrap().stall(applied);
         assert_eq!(stall(behind, 5), Some(Fault::Stalled { applied: 5, leader_commit: 9 }));

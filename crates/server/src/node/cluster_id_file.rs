@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn a_node_without_data_bootstraps_only_if_it_has_never_belonged_to_a_cluster() {
         let root = tempfile::tempdir().unwrap();
-        let (file, members) = (root.path().join("id"), vec!["1=a:1,a:2".parse().unwrap()]);
+        let file = root.path().join("id");
+        let members = vec!["1=a:1,a:2".parse().unwrap()];
         let unset = Config { data_dir: root.path().join("data"), members, ..Config::default() };
         let with = |file: &Path| Config { cluster_id_file: Some(file.to_owned()), ..unset.clone() };
         let refusal = |config: &Config| check_bootstrap(config).unwrap_err().problem;

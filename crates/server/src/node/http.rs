@@ -138,7 +138,9 @@ async fn metrics(State(node): State<Node>, scraper: Arc<Scraper>) -> Response {
     let system = Replica { namespace: Namespace::default(), group, registry, queue_latency, queue_monitor };
     let counted = |replica: &Arc<replicas::Replica>| {
         let Resources { namespace, group, dispatcher, queue_monitor, .. } = &replica.resources;
-        let (namespace, group, registry) = (namespace.clone(), group.clone(), replica.registry.clone());
+        let namespace = namespace.clone();
+        let group = group.clone();
+        let registry = replica.registry.clone();
         Replica {
             namespace,
             group,

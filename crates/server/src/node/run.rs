@@ -73,10 +73,13 @@ async fn run_inner(config: Config, extensions: Extensions) -> Result<(), ServerE
     let group = node.group().clone();
     hosts.follow(&group, &node.resources.catalog_sync);
     let stopping = node.resources.stopping.clone();
-    let (traces, replicas) = (node.resources.traces.clone(), node.host.replicas.clone());
-    let (access, archiver) = (node.resources.access.clone(), node.resources.archiver.clone());
+    let traces = node.resources.traces.clone();
+    let replicas = node.host.replicas.clone();
+    let access = node.resources.access.clone();
+    let archiver = node.resources.archiver.clone();
     group.spawn(tls.watch());
-    let (interval, scrubbed) = (Duration::from_millis(node.config.scrub_interval_ms), replicas.clone());
+    let interval = Duration::from_millis(node.config.scrub_interval_ms);
+    let scrubbed = replicas.clone();
     group.spawn(node.resources.scrubber.clone().run_periodically(interval, move || scrubbed.groups()));
     node.monitor_resources(ResourceMeter::system(data_directory));
     let monitored = http::Node {

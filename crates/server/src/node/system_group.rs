@@ -62,7 +62,8 @@ impl SystemGroup {
             has_peers: config.join || config.members.len() > 1,
         };
         let stores = Stores::open(config, options, registry)?;
-        let (storage, recovery) = (stores.replicas.clone(), RecoveryMetrics::register(registry)?);
+        let storage = stores.replicas.clone();
+        let recovery = RecoveryMetrics::register(registry)?;
         let identity = load_identity(config)?;
         let system = stores.open_system(identity.id(), |fault| recovery.record(fault)).await?;
         let snapshot_directory = system.state.snapshot_directory().to_owned();

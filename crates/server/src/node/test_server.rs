@@ -58,8 +58,11 @@ impl TestServer {
             .map(|at_ms| validate::cluster_time("start_at_ms", at_ms).map_err(|_| ServerError::StartTime(at_ms)))
             .transpose()?;
         std::fs::create_dir(&data_dir)?;
-        let (clients, amqp, peers) = (LoopbackPort::bind()?, LoopbackPort::bind()?, LoopbackPort::bind()?);
-        let (client_address, amqp_address) = (clients.0.local_addr()?, amqp.0.local_addr()?);
+        let clients = LoopbackPort::bind()?;
+        let amqp = LoopbackPort::bind()?;
+        let peers = LoopbackPort::bind()?;
+        let client_address = clients.0.local_addr()?;
+        let amqp_address = amqp.0.local_addr()?;
         let config = Config {
             data_dir,
             client_address,

@@ -199,7 +199,8 @@ impl Stores {
             return Err(RestoreError::CannotOmit(name.clone()));
         }
         let mut groups = BTreeMap::new();
-        let (mut placed, mut omitted) = (BTreeMap::new(), Vec::new());
+        let mut placed = BTreeMap::new();
+        let mut omitted = Vec::new();
         // Use round-robin placement, so that all members compute the same result even if they run different versions.
         // Zones are not known yet, so the cluster rebalances across them later.
         let mut round_robin = members.iter().cycle();
@@ -378,7 +379,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_unarchived_namespace_is_omitted_only_on_request() {
-        let (directory, age_ms) = (tempfile::tempdir().unwrap(), UNARCHIVED_AGE_MS_MAX + 1);
+        let directory = tempfile::tempdir().unwrap();
+        let age_ms = UNARCHIVED_AGE_MS_MAX + 1;
         let plan = plan_without_shop(directory.path(), age_ms).await;
         assert!(matches!(run(&plan, &[], false).await, Err(RestoreError::Namespace { name, .. }) if name == "shop"));
         assert!(matches!(run(&plan, &["shpo".to_owned()], false).await, Err(RestoreError::CannotOmit(_))));

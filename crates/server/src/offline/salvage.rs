@@ -107,7 +107,8 @@ impl From<&SalvagedReplica> for SurvivingLog {
 /// Fails if the node is running, has no data, is not a member of its cluster, or has corrupt files. Also fails if
 /// this process runs as root and another user owns the data directory.
 pub async fn inspect(config: &Config) -> Result<Survivor, ServerError> {
-    let (node_id, directory) = (config.node_id, DataDirectory::new(&config.data_dir));
+    let node_id = config.node_id;
+    let directory = DataDirectory::new(&config.data_dir);
     if !directory.log().exists() {
         return Err(SalvageError::Empty.into());
     }
@@ -117,7 +118,8 @@ pub async fn inspect(config: &Config) -> Result<Survivor, ServerError> {
     // Do not check the cluster ID, because an earlier, interrupted salvage attempt may already have changed it.
     let mut system = open(node_id, stores.open_system(None, log_fault).await?).await?;
     let address = system.address()?;
-    let (mut kept, mut dropped) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut dropped = Vec::new();
     for record in system.catalog().await?.namespaces().cloned() {
         // A joining replica becomes a voter only after it has caught up, so a voter's data is complete.
         let is_whole = |remains: &SalvagedReplica| remains.is_voter || !record.joining.contains(&node_id);

@@ -49,7 +49,8 @@ mod tests {
     #[test]
     fn a_change_stops_its_queues_pusher_even_before_it_has_started() {
         let changes = PushChanges::default();
-        let (running, other) = (changes.token(1), changes.token(2));
+        let running = changes.token(1);
+        let other = changes.token(2);
         changes.record(1);
         changes.record(3);
         assert!(running.is_cancelled() && changes.token(3).is_cancelled() && !other.is_cancelled());

@@ -117,7 +117,8 @@ impl QueueMonitor {
         let mut rounds: u64 = 0;
         loop {
             tokio::time::sleep(if started.elapsed() < STARTUP_PERIOD { FIRST_SAMPLE_INTERVAL } else { INTERVAL }).await;
-            let (is_round, mut hosted) = (Instant::now() >= next_round, FxHashSet::default());
+            let is_round = Instant::now() >= next_round;
+            let mut hosted = FxHashSet::default();
             for group in groups() {
                 hosted.insert(group.group_id);
                 let is_due = is_round || !self.0.lock().has_sampled(group.group_id);
@@ -294,7 +295,9 @@ mod tests {
 
     #[test]
     fn a_restarted_replica_awaits_its_first_sample_until_it_has_rates() {
-        let (mut samples, group_id, mut queue) = (Samples::default(), GroupId::default(), Vitals::default());
+        let mut samples = Samples::default();
+        let group_id = GroupId::default();
+        let mut queue = Vitals::default();
         for found in [Vec::new(), vec![queue.clone()]] {
             assert!(!samples.has_sampled(group_id));
             samples.replicas.entry(group_id).or_default().record(&found, RETENTION_MS, SLOT_MS_MIN);

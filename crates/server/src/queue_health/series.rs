@@ -122,7 +122,8 @@ impl Series {
 
     /// Drops samples after the slots have been widened.
     pub fn thin(&mut self, slot_ms: u64) {
-        let (newest, mut slot) = (self.samples.pop_back(), None);
+        let newest = self.samples.pop_back();
+        let mut slot = None;
         self.samples.retain(|it| slot.replace(it.at_ms / slot_ms) != Some(it.at_ms / slot_ms));
         self.samples.extend(newest);
         self.samples.shrink_to_fit();
@@ -137,7 +138,8 @@ impl Series {
     pub fn activity(&self, current: &Sample) -> Activity {
         let from_ms = current.at_ms.saturating_sub(FAILURE_WINDOW_MS);
         let first = self.samples.partition_point(|it| it.at_ms <= from_ms).saturating_sub(1);
-        let (then, now) = (self.samples.get(first).unwrap_or(current).values, current.values);
+        let then = self.samples.get(first).unwrap_or(current).values;
+        let now = current.values;
         let failures = now.failed.saturating_sub(then.failed);
         Activity {
             rates: self.previous.as_ref().or(self.samples.back()).map(|earlier| current.rates_since(earlier)),
@@ -178,7 +180,8 @@ mod tests {
 
     /// Returns two hours of samples, and the last one.
     fn sampled(values_at: impl Fn(u64) -> Values) -> (Series, Sample) {
-        let (mut series, sample) = (Series::default(), |at_ms| Sample { at_ms, values: values_at(at_ms) });
+        let mut series = Series::default();
+        let sample = |at_ms| Sample { at_ms, values: values_at(at_ms) };
         (0..=END_MS).step_by(5000).for_each(|at_ms| series.push(sample(at_ms), SLOT_MS));
         (series, sample(END_MS))
     }

@@ -80,7 +80,8 @@ impl WritePolicy for Fence {
                 State::Open => {
                     // Read the Raft term first, then the pause count. In the opposite order, a pause between the two
                     // reads could cause a newer term to be recorded as the term from before the pause.
-                    let (term, pauses) = (self.node.term(), self.node.pauses.count());
+                    let term = self.node.term();
+                    let pauses = self.node.pauses.count();
                     if pauses == self.pauses {
                         self.term = term;
                         return Poll::Ready(Ok(()));

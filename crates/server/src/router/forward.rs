@@ -77,7 +77,8 @@ pub struct Forwarder {
 impl Forwarder {
     /// Creates a forwarder. Connections are opened on first use.
     pub fn new(resources: &Resources, transport: Arc<dyn Transport>, budget: &MemoryBudget) -> Forwarder {
-        let (calls, window_bytes) = (Shares::new(budget.forwarded_calls), budget.forward_window_bytes as u32);
+        let calls = Shares::new(budget.forwarded_calls);
+        let window_bytes = budget.forward_window_bytes as u32;
         let Resources { cluster_view, stopping, in_flight, delivery_memory, .. } = resources.clone();
         Forwarder {
             cluster_view,
@@ -147,7 +148,9 @@ impl Forwarder {
 
     async fn send(&self, call: &Call, address: &NodeAddress, mut tenure: Tenure, body: Body) -> Response<Body> {
         let Forwarder { cluster_view, stopping, in_flight, delivery_memory, .. } = self;
-        let (system, principal, mut request) = (cluster_view.system(), call.principal(), call.to_grpc(body));
+        let system = cluster_view.system();
+        let principal = call.principal();
+        let mut request = call.to_grpc(body);
         let Some(slot) = self.calls.take(principal.clone(), 1) else {
             in_flight.count_refusal("calls");
             let limit = self.calls.capacity();
@@ -169,7 +172,8 @@ impl Forwarder {
             Some(cluster) => drop(request.headers_mut().insert(metadata::CLUSTER, cluster)),
             None => drop(request.headers_mut().remove(metadata::CLUSTER)),
         }
-        let (is_stream, returns_leases) = (call.is_stream(), call.returns_leases());
+        let is_stream = call.is_stream();
+        let returns_leases = call.returns_leases();
         // Requests and responses have separate memory allowances, so that neither direction can block the other.
         let [flow, request_flow] =
             [(); 2].map(|()| delivery_memory.flow((request.headers().get(metadata::NAMESPACE), &principal)));

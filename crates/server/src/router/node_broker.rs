@@ -59,7 +59,8 @@ impl NodeBroker {
         // call. If the gate were reused, the retry would fail too.
         let gate = WriteGate::default();
         let mut admitted = self.router.admit(self.describe(O::PATH, metadata, gate.clone())).await?;
-        let (permit, slot) = (admitted.permit.clone(), admitted.slot.take());
+        let permit = admitted.permit.clone();
+        let slot = admitted.slot.take();
         let responses = match admitted.target.local.take() {
             Some(broker) => permit.guard(execute(broker, admitted, request)).await?,
             None => {
@@ -88,7 +89,8 @@ impl NodeBroker {
     fn leader(self, admitted: Admitted) -> Arc<dyn dwell_proto::api::Broker> {
         let admitted = Arc::new(admitted);
         dwell_proto::api::over_grpc(Arc::new(move |request| {
-            let (router, admitted) = (self.router.clone(), admitted.clone());
+            let router = self.router.clone();
+            let admitted = admitted.clone();
             let (frames, open) = cancellable(MessageStream::new(BodyStream::new(request.into_body())));
             let requests = Body::new(StreamBody::new(admitted.permit.guard_requests(frames)));
             Box::pin(async move {
@@ -136,7 +138,8 @@ fn unpack<M: Send + 'static>(content: Content<M>) -> Result<MessageStream<M>, St
 /// this future is not polled, because it may hold a fair-queuing permit that other RPCs are waiting for.
 async fn detached<T: Send + 'static>(call: BoxFuture<'static, Result<T, Status>>) -> Result<T, Status> {
     // Return the result through a channel, so that the spawned task has the same type for all operations.
-    let (mut task, (sender, result)) = (JoinSet::new(), oneshot::channel());
+    let mut task = JoinSet::new();
+    let (sender, result) = oneshot::channel();
     task.spawn(async move { drop(sender.send(call.await)) }.boxed());
     result.await.unwrap_or_else(|_| Err(unavailable("the call ended without a response")))
 }

@@ -57,7 +57,8 @@ impl Permit {
     /// Terminates the `responses` stream with an error as soon as the permit is revoked, even if the stream is idle.
     pub fn guard_responses<T: 'static>(&self, responses: MessageStream<T>) -> MessageStream<T> {
         let permit = self.for_responses();
-        let (mut open, mut revoked) = (Some(responses), permit.clone().revoked().boxed());
+        let mut open = Some(responses);
+        let mut revoked = permit.clone().revoked().boxed();
         MessageStream::new(futures::stream::poll_fn(move |context| {
             let Some(responses) = &mut open else { return Poll::Ready(None) };
             let next = match responses.poll_next_unpin(context) {

@@ -54,7 +54,8 @@ impl Target {
 
 impl Targets {
     pub(super) fn new(system: &Resources, replicas: Replicas) -> Targets {
-        let (cluster_view, catalog_sync) = (system.cluster_view.clone(), system.catalog_sync.clone());
+        let cluster_view = system.cluster_view.clone();
+        let catalog_sync = system.catalog_sync.clone();
         Targets { system: LocalBroker::new(system), cluster_view, catalog_sync, replicas }
     }
 

@@ -500,7 +500,8 @@ async fn permissions_match_the_table() {
 async fn lists_and_totals_omit_the_queues_of_other_users() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes(directory.path()).await;
-    let (root, team) = (Caller::new(address, "root"), Caller::new(address, "team"));
+    let root = Caller::new(address, "root");
+    let team = Caller::new(address, "team");
     add_user(&root, "team", false, ["", "", "own"]).await;
     for queue in ["before", "own", "secret"] {
         let request = v1::DeclareQueueRequest { queue: queue.into(), ..Default::default() };

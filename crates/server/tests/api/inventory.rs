@@ -179,7 +179,8 @@ async fn rescheduling_reports_unchanged_messages() {
     };
     client.publish((0..400).map(due).collect()).await.unwrap();
     let reschedule = async |client: &mut Client, visible| {
-        let (selection, time) = (all_of("q"), Some(v1::NewTime { visible: Some(visible) }));
+        let selection = all_of("q");
+        let time = Some(v1::NewTime { visible: Some(visible) });
         let request = v1::RescheduleMatchingRequest { selection, time };
         let stream = client.inventory.reschedule_matching(request).await.unwrap().into_inner();
         let last = progress_of(stream).await.pop().unwrap();
@@ -366,10 +367,12 @@ async fn messages_are_found_by_filter_and_by_message_id() {
         filter: Some(of_customer("4")),
         ..Default::default()
     };
-    let (mut pages, mut found) = (0, Vec::new());
+    let mut pages = 0;
+    let mut found = Vec::new();
     loop {
         let page = client.inventory.browse_messages(request.clone()).await.unwrap().into_inner();
-        (pages, request.page_token) = (pages + 1, page.next_page_token);
+        pages += 1;
+        request.page_token = page.next_page_token;
         found.extend(page.messages);
         if request.page_token.is_empty() {
             break;

@@ -270,7 +270,8 @@ async fn direct_and_forwarded_calls_yield_and_rejections_are_paced() {
         let (_cluster, [leader, follower]) = leader_and_follower().await;
         let mut client = connect(if is_forwarded { follower.client_address } else { leader.client_address });
         let is_slowed = async || {
-            let (mut stream, mut metrics) = (TcpStream::connect(leader.http_address).await.unwrap(), String::new());
+            let mut stream = TcpStream::connect(leader.http_address).await.unwrap();
+            let mut metrics = String::new();
             stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
             stream.read_to_string(&mut metrics).await.unwrap();
             let counts = metrics.lines().filter(|line| line.starts_with("dwell_calls_throttled_total{"));

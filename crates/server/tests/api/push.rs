@@ -171,7 +171,8 @@ async fn the_server_generates_a_secret_once_and_only_the_pusher_gets_the_credent
 
 #[tokio::test(flavor = "multi_thread")]
 async fn push_needs_read_permission_to_be_changed_and_to_keep_running() {
-    let (directory, (pusher, mut tasks)) = (tempfile::tempdir().unwrap(), fake());
+    let directory = tempfile::tempdir().unwrap();
+    let (pusher, mut tasks) = fake();
     let (_cluster, address) = nodes_with(Some(&pusher), directory.path()).await;
     let [root, ann, eve] = ["root", "ann", "eve"].map(|user| Caller::new(address, user));
     add_user(&root, "ann", false, ["q", "", "q"]).await;
@@ -210,7 +211,8 @@ async fn push_needs_read_permission_to_be_changed_and_to_keep_running() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_a_reused_name_nor_a_rotated_secret_restarts_the_push_of_a_removed_user() {
-    let (directory, (pusher, mut tasks)) = (tempfile::tempdir().unwrap(), fake());
+    let directory = tempfile::tempdir().unwrap();
+    let (pusher, mut tasks) = fake();
     let (_cluster, address) = nodes_with(Some(&pusher), directory.path()).await;
     let [root, ann] = ["root", "ann"].map(|user| Caller::new(address, user));
     add_user(&root, "ann", false, ["q", "", "q"]).await;

@@ -100,7 +100,8 @@ async fn simultaneous_schedules_each_fire_once() {
     let recurrence = Some(v1::schedule_definition::Recurrence::Dates(v1::Dates { at_ms: vec![due_ms] }));
     let definition = v1::ScheduleDefinition { recurrence, message: Some(message("q", "")), ..Default::default() };
     let declare = |number: u64| {
-        let (mut schedules, definition) = (client.schedules.clone(), Some(definition.clone()));
+        let mut schedules = client.schedules.clone();
+        let definition = Some(definition.clone());
         let request = v1::DeclareScheduleRequest { schedule: number.to_string(), definition, ..Default::default() };
         async move { schedules.declare_schedule(request).await.unwrap() }
     };

@@ -24,7 +24,8 @@ fn cgroup_limit_bytes(mount: &str, cgroups: &str, read: impl Fn(&Path) -> String
         _ => return None,
     };
     let mut fields = location.split(' ').skip(3);
-    let (root, mount_point) = (fields.next()?, Path::new(fields.next()?));
+    let root = fields.next()?;
+    let mount_point = Path::new(fields.next()?);
     let mut memberships = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, path) = memberships.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))?;
     // A container mounts only its own subtree of the cgroup hierarchy, so make the path relative to that subtree.

@@ -87,7 +87,8 @@ mod tests {
     async fn the_total_rate_depends_only_on_the_pressure() {
         for (pressure, rate) in [(20, 128 * MIB), (100, 8 * MIB)] {
             for (clients, bytes) in [(1, 2048), (1, MIB), (8, 32 << 10)] {
-                let (pacer, start) = (RefCell::new(pacer(pressure)), Instant::now());
+                let pacer = RefCell::new(pacer(pressure));
+                let start = Instant::now();
                 let publishers = (0..clients).map(|client| publish(&pacer, client, rate / clients / bytes, bytes));
                 futures::future::join_all(publishers).await;
                 let elapsed_ms = start.elapsed().as_millis();
@@ -98,7 +99,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_light_publisher_does_not_wait_behind_a_heavy_one() {
-        let (mut pacer, heavy) = (pacer(100), FairnessKey::named("heavy"));
+        let mut pacer = pacer(100);
+        let heavy = FairnessKey::named("heavy");
         assert_eq!(pacer.charge(heavy, 8 * MIB), Some(Duration::from_secs(1) - BURST));
         assert_eq!(pacer.charge(FairnessKey::named("light"), 32 << 10), None);
         assert_eq!(pacer.charge(heavy, 2048), None);

@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn the_steps_are_taken_in_order() {
         let steps = |free_mib| {
-            let (budget, room) = (with_free(free_mib), with_free(free_mib).replication_room(false));
+            let budget = with_free(free_mib);
+            let room = with_free(free_mib).replication_room(false);
             [budget.needs_reclaim(), budget.is_exhausted(false), room.is_critical(), room.bytes == 0]
         };
         for (taken, free_mib) in [2275, 1600, 1599, 240, 116].into_iter().enumerate() {

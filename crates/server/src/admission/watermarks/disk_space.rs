@@ -92,7 +92,8 @@ impl Disk {
     /// Measures the size of the node's data periodically.
     pub async fn count(&self, data_directory: &Path, metrics: &WatermarkMetrics) {
         loop {
-            let (directory, began) = (DataDirectory::new(data_directory), Instant::now());
+            let directory = DataDirectory::new(data_directory);
+            let began = Instant::now();
             if let Ok(counted) = blocking::offload(move || directory.space()).await {
                 metrics.set_disk_usage(&counted);
                 *self.taken.lock() = counted;
@@ -105,10 +106,12 @@ impl Disk {
     /// Measures what compaction needs, and limits it to what is free.
     pub async fn plan_compactions(&self, state: &StateResources, system: &Group, groups: impl Fn() -> Vec<Group>) {
         loop {
-            let (began, budget) = (Instant::now(), *self.budget.lock());
+            let began = Instant::now();
+            let budget = *self.budget.lock();
             let room_bytes = budget.map_or(u64::MAX, |budget| budget.compaction_room_bytes());
             let is_reclaiming = self.is_reclaiming() || has_critical_peer(system);
-            let (state, readers) = (state.clone(), groups().iter().map(|it| it.reader.clone()).collect::<Vec<_>>());
+            let state = state.clone();
+            let readers = groups().iter().map(|it| it.reader.clone()).collect::<Vec<_>>();
             let planned = blocking::offload(move || {
                 let plan = CompactionPlan::measure(&state, &readers)?;
                 Ok::<_, StateError>((plan.reserve_bytes(), plan.apply(room_bytes, is_reclaiming)))

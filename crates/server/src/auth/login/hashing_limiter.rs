@@ -150,7 +150,8 @@ impl HashPermit {
     /// a cooldown.
     pub async fn verify(self, is_valid: impl FnOnce() -> bool + Send + 'static) -> Result<bool, PasswordError> {
         run_blocking(move || {
-            let (HashPermit { own, worker }, started) = (self, Instant::now());
+            let HashPermit { own, worker } = self;
+            let started = Instant::now();
             let is_valid = is_valid();
             drop(worker);
             if !is_valid {

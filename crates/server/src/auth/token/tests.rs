@@ -89,7 +89,8 @@ fn claims() -> Value {
 
 #[test]
 fn a_valid_token_identifies_its_user() {
-    let (directory, signer) = (TempDir::new().unwrap(), Signer::new("1"));
+    let directory = TempDir::new().unwrap();
+    let signer = Signer::new("1");
     let tokens = open(&directory, &[signer.public()]).unwrap();
     for kid in [Some("1"), None] {
         let proven = tokens.verify(&signer.sign(kid, &claims())).unwrap();
@@ -104,7 +105,8 @@ fn a_valid_token_identifies_its_user() {
 
 #[test]
 fn tokens_with_invalid_claims_are_rejected() {
-    let (directory, signer) = (TempDir::new().unwrap(), Signer::new("1"));
+    let directory = TempDir::new().unwrap();
+    let signer = Signer::new("1");
     let tokens = open(&directory, &[signer.public()]).unwrap();
     let with = |claim: &str, value: Value| {
         let mut claims = claims();
@@ -137,7 +139,8 @@ fn tokens_with_invalid_claims_are_rejected() {
 
 #[test]
 fn forged_tokens_are_rejected() {
-    let (directory, signer) = (TempDir::new().unwrap(), Signer::new("1"));
+    let directory = TempDir::new().unwrap();
+    let signer = Signer::new("1");
     let tokens = open(&directory, &[signer.public()]).unwrap();
     let unsigned = token(&json!({ "alg": "none", "kid": "1" }), &claims(), |_| Vec::new());
     assert!(tokens.verify(&unsigned).is_err());
@@ -156,7 +159,8 @@ fn forged_tokens_are_rejected() {
 #[test]
 fn keys_are_rotated_by_rewriting_the_file() {
     let directory = TempDir::new().unwrap();
-    let (old, new) = (Signer::new("old"), Signer::new("new"));
+    let old = Signer::new("old");
+    let new = Signer::new("new");
     let tokens = open(&directory, &[old.public()]).unwrap();
     assert!(!tokens.reload().unwrap());
     write(&directory, &[old.public(), new.public()]);
@@ -178,7 +182,9 @@ fn keys_are_rotated_by_rewriting_the_file() {
 #[test]
 fn a_token_is_revoked_only_when_its_key_is_removed() {
     let directory = TempDir::new().unwrap();
-    let (own, other, namesake) = (Signer::new("own"), Signer::new("other"), Signer::new("own"));
+    let own = Signer::new("own");
+    let other = Signer::new("other");
+    let namesake = Signer::new("own");
     let tokens = open(&directory, &[own.public(), other.public()]).unwrap();
     let mut removed = Box::pin(tokens.verify(&own.sign(Some("own"), &claims())).unwrap().key.removed());
     for (keys, is_taken_out) in [([own.public()], false), ([namesake.public()], true)] {
@@ -190,7 +196,8 @@ fn a_token_is_revoked_only_when_its_key_is_removed() {
 
 #[test]
 fn unrelated_keys_are_ignored_and_secret_keys_rejected() {
-    let (directory, signer) = (TempDir::new().unwrap(), Signer::new("1"));
+    let directory = TempDir::new().unwrap();
+    let signer = Signer::new("1");
     let with = |field: &str, value: &str| {
         let mut key = signer.public();
         key["kid"] = json!("other");
@@ -219,7 +226,8 @@ fn unrelated_keys_are_ignored_and_secret_keys_rejected() {
 
 #[test]
 fn critical_token_extensions_are_rejected() {
-    let (directory, signer) = (TempDir::new().unwrap(), Signer::new("1"));
+    let directory = TempDir::new().unwrap();
+    let signer = Signer::new("1");
     let tokens = open(&directory, &[signer.public()]).unwrap();
     let signed = |header: Value| signer.sign_with(&header, &claims());
     assert!(tokens.verify(&signed(json!({ "alg": "ES256", "kid": "1" }))).is_ok());
@@ -230,7 +238,8 @@ fn critical_token_extensions_are_rejected() {
 #[test]
 fn every_supported_algorithm_verifies_signatures() {
     let directory = TempDir::new().unwrap();
-    let (p256, p384) = (key_pair(&ECDSA_P256_SHA256_FIXED_SIGNING), key_pair(&ECDSA_P384_SHA384_FIXED_SIGNING));
+    let p256 = key_pair(&ECDSA_P256_SHA256_FIXED_SIGNING);
+    let p384 = key_pair(&ECDSA_P384_SHA384_FIXED_SIGNING);
     let ed25519 = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
     let ed25519 = Ed25519KeyPair::from_pkcs8(ed25519.as_ref()).unwrap();
     let point = |kid: &str, curve: &str, pair: &EcdsaKeyPair| {

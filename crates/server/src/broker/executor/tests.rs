@@ -49,7 +49,8 @@ impl Fixture {
             absent_replica: None,
         };
         call.metadata.insert(metadata::CONSISTENCY, MetadataValue::from_static(metadata::CONSISTENCY_STALE));
-        let (executor, queues) = (Executor::new(server.resources()), QueuesHandler::new(server.resources()));
+        let executor = Executor::new(server.resources());
+        let queues = QueuesHandler::new(server.resources());
         queues.declare_queue(&call, v1::DeclareQueueRequest { queue: "q".into(), ..Default::default() }).await.unwrap();
         Fixture { server, executor, queues, call, _directory: directory }
     }

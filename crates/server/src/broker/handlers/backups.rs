@@ -91,7 +91,8 @@ impl BackupsHandler {
             () = parts.closed() => Err(BackupError::Abandoned),
             () = self.stopping.draining() => Err(BackupError::Stopped),
         };
-        let (duration, now_ms) = (started.elapsed(), self.clock.wall_ms());
+        let duration = started.elapsed();
+        let now_ms = self.clock.wall_ms();
         let duration_ms = duration.as_millis() as u64;
         let namespace = self.namespace.name();
         match sent {

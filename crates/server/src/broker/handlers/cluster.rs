@@ -198,7 +198,8 @@ impl ClusterHandler {
         validate::text("contains", &request.contains)?;
         let page_size = validate::page_size(request.page_size)?;
         let page = Page::new(self.connections.list(&request.contains, request.page_token, page_size + 1), page_size);
-        let (next_page_token, now_ms) = (page.last().map_or(0, |last| last.id), self.clock.now_ms());
+        let next_page_token = page.last().map_or(0, |last| last.id);
+        let now_ms = self.clock.now_ms();
         let connections = page.items.into_iter().map(|open| v1::ClientConnection {
             node_id: self.executor.group().node_id,
             id: open.id,
@@ -257,7 +258,8 @@ impl ClusterHandler {
 
     fn require_replica(&self, call: &CallContext) -> Result<(), RequestError> {
         let Some(AbsentReplica { record, .. }) = &call.absent_replica else { return Ok(()) };
-        let (name, nodes) = (record.name.clone(), record.nodes.clone());
+        let name = record.name.clone();
+        let nodes = record.nodes.clone();
         Err(match record.is_on(self.executor.group().node_id) {
             true => {
                 RequestError::CatchingUp { reason: format!("its replica of namespace `{name}` is not running yet") }

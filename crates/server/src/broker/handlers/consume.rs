@@ -194,7 +194,8 @@ impl ConsumerStream {
                 // Detach the consumers now, because sending the error may take a long time. Discard the unsent
                 // deliveries, because their messages may now go to other consumers.
                 self.detach_all();
-                (self.batch, self.sending) = (Batch::default(), None);
+                self.batch = Batch::default();
+                self.sending = None;
                 StreamEnd::Failed(unavailable(format!("node {node_id}, which forwards this stream, is unreachable")))
             }
             end = self.serve(requests) => end,

@@ -69,7 +69,8 @@ impl ExchangesHandler {
             }
         }
         let command = validate::declare_exchange(request)?;
-        let (exchange, has_queue) = (command.exchange.clone(), command.routes_when_due);
+        let exchange = command.exchange.clone();
+        let has_queue = command.routes_when_due;
         let command = scoped_to(&call.principal, Command::DeclareExchange(command));
         let permitted = redeclaration::authorize(&self.executor, &call.caller, &command).await?;
         let reply = if permitted == Permitted::Redeclare {
@@ -109,7 +110,8 @@ impl ExchangesHandler {
         request: v1::ListExchangesRequest,
     ) -> Result<v1::ListExchangesResponse, RequestError> {
         let page_size = validate::page_size(request.page_size)?;
-        let (after, caller) = (after(request.page_token), call.caller.clone());
+        let after = after(request.page_token);
+        let caller = call.caller.clone();
         let exchanges = self
             .executor
             .read_permit(call.consistency())

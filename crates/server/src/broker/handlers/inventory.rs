@@ -267,7 +267,8 @@ impl InventoryHandler {
         let permit = self.executor.read_permit(call.consistency()).await?;
         self.in_flight.check_response_memory(call.principal.clone())?;
         let filter = validate::export(&request, self.clock.now_ms())?;
-        let (queue, cursor) = (request.queue.clone(), request.page_token.clone());
+        let queue = request.queue.clone();
+        let cursor = request.page_token.clone();
         let page = permit.read(move |machine, store| machine.export(store, &queue, &filter, &cursor)).await???;
         let messages = page.messages.into_iter().map(|it| export::to_proto(&self.namespace, &request.queue, it));
         Ok(v1::ExportMessagesResponse { messages: messages.collect(), next_page_token: page.next.unwrap_or_default() })
@@ -359,7 +360,8 @@ impl InventoryHandler {
         message_id: String,
         after: u64,
     ) -> Result<v1::GetMessageResponse, RequestError> {
-        let (name, id) = (queue.clone(), message_id.clone());
+        let name = queue.clone();
+        let id = message_id.clone();
         let found = permit.read(move |machine, store| machine.messages_by_id(store, &name, &id, after)).await?;
         let Some(found) = found? else { return Err(Refusal::QueueNotFound { queue }.into()) };
         let mut messages =

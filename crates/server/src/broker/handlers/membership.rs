@@ -83,7 +83,8 @@ impl MembershipHandler {
     /// A reachable member must be drained first. An unreachable member's replicas are replaced only after the member is
     /// removed. Every namespace must therefore have a quorum without that member, unless `accept_loss` is set.
     async fn check_removal(&self, node_id: NodeId, accept_loss: bool) -> Result<(), NamespaceError> {
-        let (catalog, mut members) = (self.cluster_view.refresh().await, self.cluster_view.members());
+        let catalog = self.cluster_view.refresh().await;
+        let mut members = self.cluster_view.members();
         let held: Vec<_> = catalog.namespaces().filter(|record| record.is_on(node_id)).collect();
         if members.remove(&node_id).is_none() || held.is_empty() {
             return Ok(());

@@ -172,7 +172,8 @@ impl NamespacesHandler {
     ) -> Result<v1::ListNamespacesResponse, RequestError> {
         let v1::ListNamespacesRequest { page_size, page_token } = &request;
         let page_size = validate::page_size(*page_size)?;
-        let (catalog, leads) = (self.catalog(call.consistency()).await?, self.cluster_view.leads());
+        let catalog = self.catalog(call.consistency()).await?;
+        let leads = self.cluster_view.leads();
         let mut all: Vec<_> =
             catalog.namespaces().chain(catalog.deleting()).map(|record| namespace_of(record, &leads)).collect();
         all.push(self.describe_default().await?);
@@ -210,7 +211,8 @@ impl NamespacesHandler {
         call: &CallContext,
         _: v1::GetPlacementRequest,
     ) -> Result<v1::GetPlacementResponse, RequestError> {
-        let (catalog, leads) = (self.catalog(call.consistency()).await?, self.cluster_view.leads());
+        let catalog = self.catalog(call.consistency()).await?;
+        let leads = self.cluster_view.leads();
         let nodes = self.cluster_view.nodes(&catalog).into_iter().map(|node| {
             let held = || catalog.namespaces().filter(|record| record.is_on(node.id));
             let held_leads = || held().filter_map(|record| leads.get(&record.group_id));
@@ -267,7 +269,8 @@ impl NamespacesHandler {
     /// Fills in the default replica count and chooses the nodes for a namespace. Returns an empty list if the namespace
     /// already exists.
     fn choose_nodes(&self, catalog: &Catalog, command: &mut CreateNamespace) -> Result<Vec<NodeId>, NamespaceError> {
-        let (nodes, present) = (self.cluster_view.nodes(catalog), catalog.get(&command.name));
+        let nodes = self.cluster_view.nodes(catalog);
+        let present = catalog.get(&command.name);
         if command.replicas == 0 {
             let fitting = if nodes.len() < REPLICAS_DEFAULT as usize { 1 } else { REPLICAS_DEFAULT };
             command.replicas = present.map_or(fitting, |record| record.replicas);
@@ -299,8 +302,8 @@ impl NamespacesHandler {
     }
 
     async fn await_leader(&self, record: &NamespaceRecord) -> Result<Leads, RequestError> {
-        let (until, reported) =
-            (Instant::now() + BOOTSTRAP_TIMEOUT, self.executor.group().reports.leadership(record.group_id));
+        let until = Instant::now() + BOOTSTRAP_TIMEOUT;
+        let reported = self.executor.group().reports.leadership(record.group_id);
         let is_led_here = || {
             dwell_consensus::peer::reports::find_lead(&self.executor.group().reports.own(), record.group_id).is_some()
         };

@@ -40,7 +40,8 @@ impl PauseHandler {
             self.record_accepted_loss().await?;
         }
         let permit = self.executor.read_permit(call.consistency()).await?;
-        let (now_ms, caller) = (self.clock.now_ms(), call.caller.clone());
+        let now_ms = self.clock.now_ms();
+        let caller = call.caller.clone();
         let read = permit.read(move |machine, store| {
             caller.with_permissions(|meets| machine.pause_status(store, now_ms, |name| meets(&Requirement::List(name))))
         });

@@ -77,7 +77,8 @@ impl ProducersHandler {
         call: &CallContext,
         _request: v1::ListProducersRequest,
     ) -> Result<v1::ListProducersResponse, RequestError> {
-        let (caller, sees_all) = (user_of(&call.principal).to_owned(), call.caller.meets(&Requirement::Administrator));
+        let caller = user_of(&call.principal).to_owned();
+        let sees_all = call.caller.meets(&Requirement::Administrator);
         let listed = self.executor.read_permit(call.consistency()).await?.read(move |machine, store| {
             let mut producers = Vec::new();
             for id in machine.durable_producer_ids().filter(|id| sees_all || split_producer_id(id).0 == caller) {

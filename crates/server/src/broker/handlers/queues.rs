@@ -137,7 +137,8 @@ impl QueuesHandler {
         request: v1::DescribeQueueRequest,
     ) -> Result<v1::DescribeQueueResponse, RequestError> {
         validate::name("queue", &request.queue)?;
-        let (permit, name) = (self.executor.read_permit(call.consistency()).await?, request.queue.clone());
+        let permit = self.executor.read_permit(call.consistency()).await?;
+        let name = request.queue.clone();
         let read = permit.read(move |machine, store| {
             let view = machine.queue(&name).map(|view| (Inspector::new(machine).queue(&view), view));
             machine.vitals(store, &name).map(|vitals| view.zip(vitals))
@@ -222,7 +223,8 @@ impl QueuesHandler {
 
     async fn vitals(&self, consistency: Consistency, queue: String) -> Result<Vitals, RequestError> {
         validate::name("queue", &queue)?;
-        let (permit, name) = (self.executor.read_permit(consistency).await?, queue.clone());
+        let permit = self.executor.read_permit(consistency).await?;
+        let name = queue.clone();
         let vitals = permit.read(move |machine, store| machine.vitals(store, &name)).await??;
         vitals.ok_or_else(|| Refusal::QueueNotFound { queue }.into())
     }

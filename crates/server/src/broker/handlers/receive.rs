@@ -66,7 +66,8 @@ impl ReceiveHandler {
         call: &CallContext,
         request: v1::ReceiveRequest,
     ) -> Result<HandlerOutput<v1::ReceiveResponse>, RequestError> {
-        let (flow, limit) = (self.loader.flow(&call.principal), MessageLimit::new(&call.metadata)?);
+        let flow = self.loader.flow(&call.principal);
+        let limit = MessageLimit::new(&call.metadata)?;
         let (mut command, wait_ms) = validate::receive(request)?;
         command.bytes_max = RECEIVE_BYTES_MAX;
         let mut standing = self.executor.group().leader_lease();
@@ -98,7 +99,8 @@ impl ReceiveHandler {
             standing.confirm().await?;
             return Ok(HandlerOutput::Plain(response));
         }
-        let (handler, (output, body)) = (self.clone(), Output::open(flow, standing, call.encoding));
+        let handler = self.clone();
+        let (output, body) = Output::open(flow, standing, call.encoding);
         self.executor.group().spawn_serving(async move {
             let admission = tokio::select! {
                 admission = tokio::time::timeout(wait_max, output.flow.clone().admit(bytes)) => admission.ok(),
@@ -112,7 +114,8 @@ impl ReceiveHandler {
                     format!("no delivery memory for {bytes} bytes within {wait_max:?}, half of the lease: retry later");
                 return output.end(Err(overloaded(reason))).await;
             };
-            let (handler, output) = (&handler, &output);
+            let handler = &handler;
+            let output = &output;
             let send = async move {
                 let sent = output.transfer(admission, || load(handler).map(|response| Some(vec![response]))).await;
                 let is_queued = sent.is_ok();
@@ -133,7 +136,8 @@ impl ReceiveHandler {
         requeue: Nack,
         lease_timeout_ms: u64,
     ) {
-        let (mut send, mut transit) = (pin!(send.fuse()), Transit::new(output.progress.clone()));
+        let mut send = pin!(send.fuse());
+        let mut transit = Transit::new(output.progress.clone());
         transit.push(());
         // Errors of proposals can be ignored, because the leases will eventually time out.
         while !transit.is_empty() {

@@ -73,7 +73,8 @@ impl SchedulesHandler {
         let mut warnings = validate::cron_warnings(request.definition.as_ref(), &zones, now_ms);
         let command = validate::declare_schedule(request, &self.limits, &zones, now_ms, anchor_ms)?;
         self.admission.check_schedule(&command).await?;
-        let (schedule, mut definition) = (command.schedule.clone(), command.definition.clone());
+        let schedule = command.schedule.clone();
+        let mut definition = command.definition.clone();
         let wants_pause = command.paused;
         let was_suspended = self.is_suspended(schedule.clone()).await?;
         let command = call.own(Command::DeclareSchedule(Box::new(command)));
@@ -201,7 +202,8 @@ impl SchedulesHandler {
         request: v1::ListSchedulesRequest,
     ) -> Result<v1::ListSchedulesResponse, RequestError> {
         let page_size = validate::page_size(request.page_size)?;
-        let (after, caller) = (after(request.page_token.clone()), call.caller.clone());
+        let after = after(request.page_token.clone());
+        let caller = call.caller.clone();
         let search = validate::schedule_search(request)?;
         // A match reveals the content of a schedule's message.
         let reveals_content = search.filter != Filter::default();

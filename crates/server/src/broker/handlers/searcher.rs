@@ -101,7 +101,8 @@ impl Searcher {
         let consistency =
             if matches!(purpose.kind, SearchPurpose::List(_)) { call.consistency() } else { Consistency::Linearizable };
         group.read(consistency, |_| ()).await?;
-        let (turn, caller) = (pacer.turn().await, call.caller.clone());
+        let turn = pacer.turn().await;
+        let caller = call.caller.clone();
         let started = group.read(Consistency::Stale, move |machine| {
             let mut denied = Denied::default();
             let search = caller.with_permissions(|meets| {
@@ -111,7 +112,9 @@ impl Searcher {
             search.map(|search| (search, denied))
         });
         let (search, denied) = started.await??;
-        let (group, pacer, caller) = (group.clone(), pacer.clone(), call.caller.clone());
+        let group = group.clone();
+        let pacer = pacer.clone();
+        let caller = call.caller.clone();
         Ok(Searcher { search, denied, group, pacer, caller, purpose, _slot: slot })
     }
 
@@ -121,7 +124,9 @@ impl Searcher {
 
     /// Searches for a short time, and returns the new matches. Fails if the user has lost the permission for one.
     pub async fn next_batch(mut self) -> Result<(Searcher, Vec<SearchMatch>), RequestError> {
-        let (mut matches, examined, started) = (Vec::new(), self.search.examined(), Instant::now());
+        let mut matches = Vec::new();
+        let examined = self.search.examined();
+        let started = Instant::now();
         while !self.is_done() && matches.len() < BATCH_MATCHES && started.elapsed() < BATCH_PERIOD {
             if self.search.next_step() == SearchStep::CatchUp && !matches.is_empty() {
                 break;
@@ -171,7 +176,8 @@ async fn step(
         }
         SearchStep::CatchUp => {
             let reads = group.reads();
-            let (caller, mut updated) = (caller.clone(), std::mem::take(denied));
+            let caller = caller.clone();
+            let mut updated = std::mem::take(denied);
             let planned = reads.read_rows(Consistency::Stale, move |machine, store| {
                 let result = caller.with_permissions(|meets| {
                     let allows = |name: &str, has_messages: bool| updated.check(meets, purpose, name, has_messages);

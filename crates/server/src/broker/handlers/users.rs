@@ -131,13 +131,14 @@ impl UsersHandler {
         call: &CallContext,
         request: v1::ListSessionsRequest,
     ) -> Result<v1::ListSessionsResponse, RequestError> {
-        let (page_size, group) = (validate::page_size(request.page_size)?, self.executor.group());
+        let page_size = validate::page_size(request.page_size)?;
+        let group = self.executor.group();
         let sessions = group.read(call.consistency(), |machine| machine.console_sessions()).await?;
         let now_ms = group.clock.now_ms();
-        let listed = sessions.values().filter(|it| {
-            it.id > request.page_token
-                && it.expires_at_ms() > now_ms
-                && (request.user.is_empty() || it.user == request.user)
+        let listed = sessions.values().filter(|session| {
+            session.id > request.page_token
+                && session.expires_at_ms() > now_ms
+                && (request.user.is_empty() || session.user == request.user)
         });
         let page = Page::new(listed.take(page_size + 1).cloned().map(session_of).collect(), page_size);
         let next_page_token =

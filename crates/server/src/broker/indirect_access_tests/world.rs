@@ -64,7 +64,8 @@ impl World {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
         let routes = [("x", "x@delayed"), ("x@delayed", "x"), ("y", "y@delayed"), ("y@delayed", "y")].into();
-        let (leases, published_to) = Default::default();
+        let leases = Default::default();
+        let published_to = Default::default();
         let mut world =
             World { machine, store, now_ms: START_MS, grants, root, eve, flaw, leases, published_to, routes };
         world.apply(Command::SetWriteGrants(SetWriteGrants { patterns }));
@@ -124,7 +125,8 @@ impl World {
             Timing::Now => v1::Timing::default(),
             Timing::Delayed => delayed,
             Timing::DelayHeader => {
-                (content.headers, content.properties) = ([("x-delay".into(), "15".into())].into(), vec![0, 0].into());
+                content.headers = [("x-delay".into(), "15".into())].into();
+                content.properties = vec![0, 0].into();
                 v1::Timing { from_x_delay: true, ..delayed }
             }
             Timing::ExpiresFirst => v1::Timing { expires_at_ms: Some(self.now_ms.cast_signed() + 12), ..delayed },
@@ -156,7 +158,8 @@ impl World {
         let now_ms = self.now_ms;
         match op {
             Op::RecreateQueue(name, settings) => {
-                let (queue, settings) = (name.to_string(), settings.to_proto());
+                let queue = name.to_string();
+                let settings = settings.to_proto();
                 let request = v1::DeleteQueueRequest { queue: queue.clone(), ..Default::default() };
                 self.send(user, &request, Command::DeleteQueue(DeleteQueue { queue, ..Default::default() }));
                 let request = v1::DeclareQueueRequest { queue: request.queue, settings, ..Default::default() };
@@ -199,7 +202,8 @@ impl World {
                 }
             }
             Op::SetPolicy(from, to) => {
-                let (dead_letter_exchange, alternate_exchange) = (Some(to.to_string()), Some(to.to_string()));
+                let dead_letter_exchange = Some(to.to_string());
+                let alternate_exchange = Some(to.to_string());
                 let settings = PolicySettings { dead_letter_exchange, alternate_exchange, ..Default::default() };
                 let policy =
                     Policy { name: from.to_string(), pattern: format!("^{from}$"), settings, ..Default::default() };
@@ -292,6 +296,7 @@ fn ready_in(queue: &str) -> Option<v1::Selection> {
 }
 
 fn mutate_ready(queue: &str, mutation: Mutation) -> Command {
-    let (filter, mutation) = (Filter { ready: true, ..Filter::default() }, Some(mutation));
+    let filter = Filter { ready: true, ..Filter::default() };
+    let mutation = Some(mutation);
     Command::MutateMatching(MutateMatching { queue: queue.into(), filter, mutation, ..Default::default() })
 }

@@ -16,7 +16,9 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the replicated limits current while this node leads the namespace. Runs until the group stops.
 pub async fn replicate(Resources { group, namespace, watermarks, .. }: Resources) {
-    let (mut leadership, mut alarms, mut quotas) = (group.leadership.clone(), watermarks.alarms(), namespace.quotas());
+    let mut leadership = group.leadership.clone();
+    let mut alarms = watermarks.alarms();
+    let mut quotas = namespace.quotas();
     // The limits that were last confirmed, and the term in which they were.
     let mut confirmed = None;
     loop {

@@ -33,7 +33,8 @@ fn max_wait(max_wait_ms: i64, action: ConflictAction, message: &PublishMessage) 
         return invalid(FIELD, "cannot be combined with `due_at`; use `delay`");
     }
     if max_wait_ms < message.delay_ms {
-        let (delay, got) = (format_duration(message.delay_ms), format_duration(max_wait_ms));
+        let delay = format_duration(message.delay_ms);
+        let got = format_duration(max_wait_ms);
         return invalid(FIELD, format!("must be at least the message's delay of {delay} (got {got})"));
     }
     Ok(max_wait_ms)

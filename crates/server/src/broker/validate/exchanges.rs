@@ -13,7 +13,8 @@ pub fn declare_exchange(request: v1::DeclareExchangeRequest) -> Checked<machine:
     name("exchange", &request.exchange)?;
     optional_name("alternate", &request.alternate)?;
     declared_with(&request.declared_with)?;
-    let (bytes, bytes_max) = (request.exchange.len(), NAME_BYTES_MAX - machine::HOLDING_QUEUE_SUFFIX.len());
+    let bytes = request.exchange.len();
+    let bytes_max = NAME_BYTES_MAX - machine::HOLDING_QUEUE_SUFFIX.len();
     if request.routes_when_due && bytes > bytes_max {
         return invalid(
             "exchange",
@@ -169,7 +170,8 @@ mod tests {
     #[test]
     fn an_exchange_name_leaves_room_for_the_holding_queue_suffix() {
         let declare = |bytes| {
-            let (exchange, routes_when_due) = ("e".repeat(bytes), true);
+            let exchange = "e".repeat(bytes);
+            let routes_when_due = true;
             declare_exchange(v1::DeclareExchangeRequest { exchange, kind: 1, routes_when_due, ..Default::default() })
         };
         assert!(declare(247).is_ok());

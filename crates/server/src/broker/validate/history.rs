@@ -52,7 +52,8 @@ pub(super) fn history_settings(given: v1::HistorySettings) -> Checked<Option<His
         _ => within("retention_ms", retention_ms, HISTORY_RETENTION_MS_MIN, HORIZON_MS)?,
     };
     if bytes_max != 0 && !(HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(&bytes_max) {
-        let (min, max) = (format_bytes(HISTORY_BYTES_MIN), format_bytes(HISTORY_BYTES_MAX));
+        let min = format_bytes(HISTORY_BYTES_MIN);
+        let max = format_bytes(HISTORY_BYTES_MAX);
         return invalid("bytes_max", format!("must be between {min} and {max} (got {bytes_max} bytes)"));
     }
     let bytes_max = if bytes_max == HISTORY_BYTES_DEFAULT { 0 } else { bytes_max };

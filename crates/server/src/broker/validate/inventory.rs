@@ -181,7 +181,8 @@ fn scope(selection: &v1::Selection) -> Checked<Scope> {
 
 fn listed(handles: &[v1::Handle]) -> Checked<Scope> {
     count("handles", handles.len(), 1, MUTATE_HANDLES_MAX)?;
-    let (mut sequences, mut namespace) = (BTreeMap::<String, Vec<u64>>::new(), None);
+    let mut sequences = BTreeMap::<String, Vec<u64>>::new();
+    let mut namespace = None;
     for (position, handle) in handles.iter().enumerate() {
         name(&format!("handles[{position}].queue"), &handle.queue)?;
         super::text(&format!("handles[{position}].namespace"), &handle.namespace)?;
@@ -269,7 +270,8 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
     };
     // A group must be acted on as it was listed, although bulk operations skip some states by default.
     if checked.has_failure_condition() && filter.states.is_empty() {
-        (checked.scheduled, checked.ready) = (true, true);
+        checked.scheduled = true;
+        checked.ready = true;
         [checked.leased, checked.retained, checked.failed] = [!filter.retrying; 3];
     }
     for wanted in filter.states {
@@ -286,7 +288,8 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
 
 /// Validates the new due time in a reschedule request.
 pub fn new_time(time_given: Option<v1::NewTime>, now_ms: u64) -> Checked<machine::Reschedule> {
-    let (mut delay_ms, mut due_at_ms) = (0, 0);
+    let mut delay_ms = 0;
+    let mut due_at_ms = 0;
     match time_given.unwrap_or_default().visible {
         Some(Visible::DelayMs(delay)) => delay_ms = within("time.delay_ms", delay, 0, HORIZON_MS)?,
         Some(Visible::DueAtMs(at)) => due_at_ms = time("time.due_at_ms", at, now_ms)?,

@@ -95,7 +95,8 @@ pub(super) fn publish_message(
     }
     text("group", &message.group)?;
     let timing = message.timing.unwrap_or_default();
-    let (mut delay_ms, mut due_at_ms) = (0, 0);
+    let mut delay_ms = 0;
+    let mut due_at_ms = 0;
     match timing.visible {
         Some(Visible::DelayMs(delay)) => delay_ms = within("timing.delay_ms", delay, 0, HORIZON_MS)?,
         Some(Visible::DueAtMs(at)) => due_at_ms = time("timing.due_at_ms", at, now_ms)?,
@@ -267,7 +268,8 @@ mod tests {
     #[test]
     fn only_the_default_exchange_requires_a_queue_name_as_routing_key() {
         let with = |exchange: &str, routing_key: &str| {
-            let (exchange, routing_key) = (exchange.to_owned(), routing_key.to_owned());
+            let exchange = exchange.to_owned();
+            let routing_key = routing_key.to_owned();
             one(v1::PublishMessage { exchange, routing_key, ..Default::default() }).map(|message| message.routing_key)
         };
         assert_eq!(with("", "").unwrap_err(), "`messages[0].routing_key` must not be empty");
@@ -286,7 +288,8 @@ mod tests {
     fn additional_routing_keys_are_validated() {
         let with = |exchange: &str, additional: &[&str], queue: &str| {
             let additional_routing_keys = additional.iter().map(|key| (*key).to_owned()).collect();
-            let (exchange, queue) = (exchange.to_owned(), queue.to_owned());
+            let exchange = exchange.to_owned();
+            let queue = queue.to_owned();
             one(v1::PublishMessage { exchange, additional_routing_keys, queue, ..to_queue() })
                 .map(|message| message.routing_override)
         };

@@ -101,8 +101,8 @@ mod tests {
     #[test]
     fn failure_details_are_limited_and_conflict_with_skip_attempt_count() {
         let with = |leases, skip_attempt_count, sizes: [usize; 3]| {
-            let (leases, [error, stack_trace, worker]) =
-                (vec![v1::Lease::default(); leases], sizes.map(|it| "x".repeat(it)));
+            let leases = vec![v1::Lease::default(); leases];
+            let [error, stack_trace, worker] = sizes.map(|it| "x".repeat(it));
             let given = v1::SettleNack { leases, skip_attempt_count, error, stack_trace, worker, ..Default::default() };
             nack("q".into(), given).map(|nack| nack.stack_trace.len()).map_err(|invalid| invalid.field)
         };

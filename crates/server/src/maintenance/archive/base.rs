@@ -41,7 +41,8 @@ pub async fn upload(archive: &Archive, group: &Group, namespace: &str) -> Result
     while let Some(chunk) = rows.next().await? {
         chunks.push(writer.add(chunk).await?);
     }
-    let (group_id, time_ms) = (group.group_id, rows.time_ms);
+    let group_id = group.group_id;
+    let time_ms = rows.time_ms;
     let position = position::from_log(rows.last);
     Ok((writer, Base { group_id, namespace: namespace.to_owned(), position, time_ms, chunks }))
 }

@@ -60,7 +60,8 @@ async fn read_next(
     }
     let hashes = read.hashes(previous.hash)?;
     let last = position::from_log(HashedLogId { log_id: read.last, hash: hashes[hashes.len() - 1] });
-    let (time_ms, rewinds) = (read.time_ms(), read.rewinds(head.time_ms));
+    let time_ms = read.time_ms();
+    let rewinds = read.rewinds(head.time_ms);
     for &(index, at_ms) in &rewinds {
         archive.mark_rewind(group.group_id, index, at_ms).await?;
     }

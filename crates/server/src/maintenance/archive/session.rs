@@ -26,7 +26,8 @@ const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Claims the archive and keeps this node's status in it up to date, until the node stops.
 pub async fn run(context: Arc<Context>, cluster_view: ClusterView) {
     let Some(claim) = identify(cluster_view.system()).await else { return };
-    let (mut written, mut archive_id) = (0, None);
+    let mut written = 0;
+    let mut archive_id = None;
     for round in 0..u64::MAX {
         if round.is_multiple_of(ROUNDS_PER_IDLE_READ) {
             context.progress.request_read();
@@ -117,7 +118,8 @@ async fn exchange(
     }
     if context.progress.take_read_request() {
         let read_ms = cluster_view.system().clock.now_ms();
-        let (statuses, catalog) = (archive.statuses().await?, cluster_view.catalog());
+        let statuses = archive.statuses().await?;
+        let catalog = cluster_view.catalog();
         let current = statuses.into_values().filter(|status| !catalog.is_deleted(status.group_id));
         context.progress.merge(current, Some(read_ms));
     }
@@ -145,7 +147,8 @@ pub async fn expire(context: Arc<Context>, cluster_view: ClusterView) {
 
 /// Prunes the groups that this node leads. The leader of the system group also prunes deleted namespaces.
 async fn prune(context: &Context, archive: &Archive, cluster_view: &ClusterView) -> Result<(), ArchiveError> {
-    let (catalog, groups) = (cluster_view.catalog(), archive.groups().await?);
+    let catalog = cluster_view.catalog();
+    let groups = archive.groups().await?;
     context.progress.retain(|group_id| !catalog.is_deleted(group_id) || groups.contains(&group_id));
     let mut outcome = Ok(());
     for group_id in groups {

@@ -64,8 +64,8 @@ impl Uploader {
     /// Runs until the replica stops. Starts afresh whenever the leader or the archive changes.
     pub async fn run(mut self, namespace: String, created_ms: Option<u64>) {
         self.created_ms = created_ms;
-        let (mut leadership, mut target) =
-            (self.group.leadership.clone(), self.context.archive_for(self.group.group_id));
+        let mut leadership = self.group.leadership.clone();
+        let mut target = self.context.archive_for(self.group.group_id);
         loop {
             let leads = leadership.borrow_and_update().is_local;
             let archive = target.borrow_and_update().clone();
@@ -76,7 +76,9 @@ impl Uploader {
                 _ = target.changed() => {}
                 () = self.repeat(archive, leads, &namespace) => {}
             }
-            (self.head, self.stall, self.renewal) = (None, None, JoinSet::new());
+            self.head = None;
+            self.stall = None;
+            self.renewal = JoinSet::new();
         }
     }
 
@@ -92,7 +94,8 @@ impl Uploader {
             if outcome.is_err() {
                 // The read finds out whether the archive has been replaced.
                 self.context.progress.request_read();
-                (self.head, self.stall) = (None, None);
+                self.head = None;
+                self.stall = None;
             }
             let is_unfinished = matches!(outcome, Ok(false));
             self.context.progress.report(Task::Log(self.group.group_id), outcome.err());
@@ -137,7 +140,8 @@ impl Uploader {
             self.context.progress.record(self.group.group_id, index, Some(time_ms));
             let is_due = |head| base::is_due(&head, time_ms, self.context.base_age_max());
             if self.renewal.is_empty() && self.head.is_some_and(is_due) {
-                let (context, group) = (self.context.clone(), self.group.clone());
+                let context = self.context.clone();
+                let group = self.group.clone();
                 self.renewal.spawn(base::renew(context, archive.clone(), group, namespace.to_owned()));
             }
         } else if archived.is_none() || self.is_stalled(archived, GAP_INTERVALS) {
@@ -198,7 +202,8 @@ impl Uploader {
                 tracing::warn!(namespace, after, through, "the archive has a gap, and continues from a new base");
             }
         }
-        (self.head, self.stall) = (None, None);
+        self.head = None;
+        self.stall = None;
         Ok(())
     }
 
@@ -250,7 +255,9 @@ impl Uploader {
     /// Uploads the log up to the applied index `through`. Returns the archived index, which is lower if the next
     /// entry is unavailable, or `None` if the group has no base.
     async fn upload(&mut self, archive: &Archive, through: u64) -> Result<Option<u64>, ArchiveError> {
-        let (context, group, group_id) = (self.context.clone(), self.group.clone(), self.group.group_id);
+        let context = self.context.clone();
+        let group = self.group.clone();
+        let group_id = self.group.group_id;
         loop {
             if self.head.is_none() {
                 self.load_head(archive).await?;

@@ -129,7 +129,8 @@ impl Pass {
     }
 
     async fn catch_up(&mut self, files: &NodeFiles) -> Vec<(GroupId, ErasureError)> {
-        let (behind, mut failures) = (self.replicas_at(Step::CatchUp), Vec::new());
+        let behind = self.replicas_at(Step::CatchUp);
+        let mut failures = Vec::new();
         for ids in behind.chunks(CATCHING_UP_MAX) {
             let waits: Vec<_> = ids.iter().map(|id| files.run_on(*id, erasure::catch_up)).collect();
             let results = join_all(waits).await;
@@ -154,7 +155,8 @@ impl Pass {
                 Err(error) => failures.push((id, error)),
             }
         }
-        let (since, archive_deadline) = (Instant::now(), self.archive_deadline);
+        let since = Instant::now();
+        let archive_deadline = self.archive_deadline;
         for id in self.replicas_at(Step::Release) {
             match files.run_on(id, move |group| erasure::release(group, since, archive_deadline)).await {
                 Ok(()) => {
@@ -179,7 +181,8 @@ impl Pass {
         }
         let logs = files.logs.clone();
         let sealed = blocking::offload(move || logs.seal()).await??;
-        (self.sealed, self.is_log_rewritten) = (Some(sealed), false);
+        self.sealed = Some(sealed);
+        self.is_log_rewritten = false;
         Ok(sealed)
     }
 
@@ -214,7 +217,8 @@ impl NodeFiles {
 
     /// Returns a replica that is running and is not about to be removed.
     fn group(&self, id: GroupId) -> Option<Group> {
-        let (system, catalog) = (self.cluster_view.system(), self.cluster_view.catalog());
+        let system = self.cluster_view.system();
+        let catalog = self.cluster_view.catalog();
         if id == DEFAULT_GROUP {
             return Some(system.clone());
         }

@@ -189,7 +189,8 @@ async fn record_exported_queues(
     let limits = shares(&counts, QUEUES_MAX);
     let read =
         join_all(answering.iter().zip(limits).map(|(replica, limit)| with_timeout(Queues::read(replica, limit)))).await;
-    let (mut exported, mut times) = (Vec::new(), Histograms::default());
+    let mut exported = Vec::new();
+    let mut times = Histograms::default();
     for (replica, read) in answering.iter().zip(&read) {
         let Some(Queues { queues, ready_since, names, health }) = read else { continue };
         let namespace = replica.namespace.name();

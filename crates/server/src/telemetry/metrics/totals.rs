@@ -53,7 +53,8 @@ impl Totals {
     pub fn add_replica(&mut self, group: GroupId, families: Vec<MetricFamily>) {
         let counted = self.counted.entry(group).or_default();
         for mut head in families.into_iter().filter(|family| !NODE_WIDE.contains(&family.name())) {
-            let (kind, metrics) = (head.get_field_type(), head.take_metric());
+            let kind = head.get_field_type();
+            let metrics = head.take_metric();
             let family = self.families.entry(head.name().to_owned()).or_insert(Family { head, series: Vec::new() });
             for metric in metrics {
                 let now = values_of(kind, &metric);
@@ -82,7 +83,8 @@ impl Totals {
                 own.push(head.clone());
                 own.len() - 1
             });
-            let (kind, metrics) = (head.get_field_type(), own[position].mut_metric());
+            let kind = head.get_field_type();
+            let metrics = own[position].mut_metric();
             for Series { shape, sum, .. } in series {
                 match metrics.iter_mut().find(|metric| metric.get_label() == shape.get_label()) {
                     Some(metric) => {

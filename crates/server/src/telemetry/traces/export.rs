@@ -93,7 +93,8 @@ impl Exporter {
     }
 
     pub fn new(exporter: impl SpanExporter + 'static, metrics: SpanMetrics) -> Exporter {
-        let (slots, dropped) = (Arc::new(Semaphore::new(QUEUE_SPANS_MAX)), metrics.dropped.clone());
+        let slots = Arc::new(Semaphore::new(QUEUE_SPANS_MAX));
+        let dropped = metrics.dropped.clone();
         let sender = Sender { exporter, slots: slots.clone(), metrics, is_failing: AtomicBool::new(false) };
         let config = BatchConfigBuilder::default()
             .with_max_queue_size(QUEUE_SPANS_MAX)

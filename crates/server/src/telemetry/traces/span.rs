@@ -117,7 +117,8 @@ pub(super) fn sampled(headers: &BTreeMap<String, String>) -> Option<SpanContext>
     }
     let state = headers.get(TRACESTATE).filter(|state| state.len() <= TRACESTATE_BYTES_MAX);
     let state = state.and_then(|state| state.parse().ok()).unwrap_or_default();
-    let (trace_id, span_id) = (TraceId::from(parent.trace_id), SpanId::from(parent.span_id));
+    let trace_id = TraceId::from(parent.trace_id);
+    let span_id = SpanId::from(parent.span_id);
     Some(SpanContext::new(trace_id, span_id, TraceFlags::SAMPLED, true, state))
 }
 

@@ -79,7 +79,8 @@ impl ConsumerStream {
 
     /// Reads the messages of the next deliveries that fit into the batch, and returns the number of those deliveries.
     fn prefetch(&mut self) -> Result<usize, StreamEnd> {
-        let (limit, mut bytes) = (self.message_limit, 0);
+        let limit = self.message_limit;
+        let mut bytes = 0;
         let deliveries = self.subscription.next_deliveries().take(PREFETCH_MAX).take_while(|delivery| {
             bytes += limit.size_of(delivery);
             delivery.message.is_none() && self.batch.fits(bytes) && self.batch.try_reserve(&self.output.flow, bytes)
@@ -144,7 +145,9 @@ impl ConsumerStream {
         self.subscription.release_messages();
         consumer.holding.take_unloaded();
         self.transit.push(InTransit::new(attachment, &delivery));
-        let (loader, queue, limit) = (self.handler.loader.clone(), consumer.queue.clone(), self.message_limit);
+        let loader = self.handler.loader.clone();
+        let queue = consumer.queue.clone();
+        let limit = self.message_limit;
         let is_large = limit.size_of(&delivery) > LARGE_BYTES;
         let load = move || {
             Ok(loader.delivery(&queue, delivery.clone(), limit)?.map(|delivery| {

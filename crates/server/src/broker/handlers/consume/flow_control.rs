@@ -48,10 +48,12 @@ impl ConsumerStream {
                 return;
             }
         };
-        let (attachment, credit) = (target.attachment_id, if set.pause { 0 } else { set.credit });
+        let attachment = target.attachment_id;
+        let credit = if set.pause { 0 } else { set.credit };
         target.attachment.record_credit(credit);
         let total = if set.pause { 0 } else { credit + set.extra_credit };
-        (target.requested_credit, target.is_credit_deferred) = (set, false);
+        target.requested_credit = set;
+        target.is_credit_deferred = false;
         let command = Command::SetCredit(SetCredit { consumer, attachment, credit: total, cancel: set.cancel });
         // Submit the credit change before reading the next request, so that a later ack cannot trigger more deliveries
         // than the new credit allows.

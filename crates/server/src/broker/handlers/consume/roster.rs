@@ -31,7 +31,8 @@ impl ConsumerStream {
             self.end(number, failure_of(status));
             return Ok(());
         }
-        let (queue_id, reconnecting) = (attach.queue_id, attach.reconnecting);
+        let queue_id = attach.queue_id;
+        let reconnecting = attach.reconnecting;
         let mut attach = match self.admit(attach) {
             Ok(attach) => attach,
             Err(error) => {
@@ -55,9 +56,11 @@ impl ConsumerStream {
         let attachment_id = attach.attachment;
         self.subscription.add(attachment_id);
         self.numbers.insert(attachment_id, number);
-        let (queue, consumer_id) = (attach.queue.clone(), attach.consumer_id.clone());
-        let (holding, phase, exclusive_owner) =
-            (HeldLeases::new(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.exclusive_owner);
+        let queue = attach.queue.clone();
+        let consumer_id = attach.consumer_id.clone();
+        let holding = HeldLeases::new(&attach);
+        let phase = Phase::Attaching { early: Vec::new(), credit: None };
+        let exclusive_owner = attach.exclusive_owner;
         let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, queue_id);
         let consumer = StreamConsumer {
             queue,

@@ -24,7 +24,8 @@ impl ConsumerStream {
     }
 
     pub(super) async fn nack(&mut self, number: u32, nack: v1::SettleNack) {
-        let (request_id, count) = (nack.request_id, nack.leases.len());
+        let request_id = nack.request_id;
+        let count = nack.leases.len();
         let command = |queue| validate::nack(queue, nack).map(Command::Nack);
         self.settle(number, request_id, count, Batching::Immediate, command).await;
     }

@@ -40,7 +40,9 @@ pub(super) async fn start(
     if !exists.await? {
         return Err(Refusal::QueueNotFound { queue: request.queue }.into());
     }
-    let ((responses, receiver), reader, caller) = (mpsc::channel(1), executor.clone(), call.caller.clone());
+    let (responses, receiver) = mpsc::channel(1);
+    let reader = executor.clone();
+    let caller = call.caller.clone();
     executor.group().spawn_serving(on_behalf_of(fairness_key(), async move {
         let last = tokio::select! {
             last = run(&reader, pacer, &caller, scan, &responses) => last,
@@ -63,7 +65,9 @@ async fn run(
 ) -> Result<v1::ListErrorGroupsResponse, RequestError> {
     let mut reported = Instant::now();
     loop {
-        let (turn, caller, before) = (pacer.turn().await, caller.clone(), scan.examined);
+        let turn = pacer.turn().await;
+        let caller = caller.clone();
+        let before = scan.examined;
         let reads = executor.group().reads();
         let step = reads.read_rows(Consistency::Stale, move |machine, store| {
             let done = caller.with_permissions(|meets| {

@@ -18,7 +18,8 @@ pub(super) async fn list(
     request: &v1::ListFinishedJobsRequest,
 ) -> Result<v1::ListFinishedJobsResponse, RequestError> {
     validate::name("queue", &request.queue)?;
-    let (outcomes, limit) = (validate::job_outcomes(&request.outcomes)?, validate::page_size(request.page_size)?);
+    let outcomes = validate::job_outcomes(&request.outcomes)?;
+    let limit = validate::page_size(request.page_size)?;
     let before = match request.page_token.as_str() {
         "" => None,
         token => Some(parse_token(token).ok_or_else(invalid_token)?),

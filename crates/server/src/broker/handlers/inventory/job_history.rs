@@ -131,7 +131,8 @@ impl Walk<'_> {
         });
         let (link, Some(view)) = stored.await?? else { return Ok(Default::default()) };
         self.follow(sequence, link);
-        let (state, last_failure) = (view.state.to_api().into(), view.last_failure.map(last_failure_to_proto));
+        let state = view.state.to_api().into();
+        let last_failure = view.last_failure.map(last_failure_to_proto);
         Ok((v1::JobStage { state, last_failure, ..Default::default() }, view.record.published_at_ms))
     }
 
@@ -151,7 +152,8 @@ impl Walk<'_> {
         self.events += 1;
         self.trace_bytes += event.stack_trace.len();
         if self.trace_bytes > STACK_TRACES_BYTES_MAX {
-            (event.stack_trace, self.truncated) = (String::new(), true);
+            event.stack_trace = String::new();
+            self.truncated = true;
         }
         self.truncated |= self.events > HISTORY_EVENTS_MAX;
         (self.events <= HISTORY_EVENTS_MAX).then(|| event_to_proto(event))

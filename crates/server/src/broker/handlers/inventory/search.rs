@@ -31,7 +31,8 @@ async fn report(
     mut searcher: Searcher,
     responses: &mpsc::Sender<Result<v1::SearchProgress, Status>>,
 ) -> Result<(), RequestError> {
-    let (mut counts, mut matched) = (Counts::default(), 0);
+    let mut counts = Counts::default();
+    let mut matched = 0;
     loop {
         let matches;
         (searcher, matches) = searcher.next_batch().await?;

@@ -49,7 +49,8 @@ impl PublishHandler {
         requests: MessageStream<v1::PublishStreamRequest>,
     ) -> Result<MessageStream<v1::PublishStreamResponse>, RequestError> {
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
-        let (handler, call) = (self.clone(), call.clone());
+        let handler = self.clone();
+        let call = call.clone();
         self.executor.group().spawn_serving(self.in_flight.work(fairness_key(), async move {
             let tenure = Tenure::current(&handler.executor.group().leadership);
             if let Err(status) = handler.serve_publish_stream(&call, requests, &responses, tenure.clone()).await {
@@ -89,7 +90,10 @@ impl PublishHandler {
                     }
                 }
                 // Respond to all received requests before closing the stream.
-                () = self.stopping.draining(), if !stopping => (open, stopping) = (false, true),
+                () = self.stopping.draining(), if !stopping => {
+                    open = false;
+                    stopping = true;
+                }
                 // In-flight requests may never complete on this node, so the client must retry them on the new leader.
                 () = tenure.ended() => {
                     return Err(unavailable("this node is not the leader any more"));
@@ -98,7 +102,8 @@ impl PublishHandler {
                 request = requests.message(), if open && rest.is_terminated() && unconfirmed.len() < UNCONFIRMED_MAX => {
                     // Confirm the earlier requests first, or the client would take them to be invalid too.
                     if request.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument) {
-                        (open, end) = (false, request.map(drop));
+                        open = false;
+                        end = request.map(drop);
                         continue;
                     }
                     // Keep waiting for pending requests even if the client cancels the stream. Once a request has been
@@ -175,8 +180,10 @@ impl PublishHandler {
             }
         };
         let pending = pipeline.submit(command).await;
-        let (namespace, metrics) = (self.namespace.clone(), self.published.clone());
-        let (bytes, audit) = (in_flight.bytes, audit.clone());
+        let namespace = self.namespace.clone();
+        let metrics = self.published.clone();
+        let bytes = in_flight.bytes;
+        let audit = audit.clone();
         let confirm = async move {
             let reply: Result<Reply, ProposeError> = pending.wait().await;
             drop(in_flight);

@@ -18,7 +18,8 @@ impl QueuesHandler {
         request: v1::ListConsumersRequest,
     ) -> Result<v1::ListConsumersResponse, RequestError> {
         validate::name("queue", &request.queue)?;
-        let (page_size, queue) = (validate::page_size(request.page_size)?, request.queue.clone());
+        let page_size = validate::page_size(request.page_size)?;
+        let queue = request.queue.clone();
         let after =
             after(request.page_token).map_or(Ok(0), |token| token.parse::<u64>()).map_err(|_| invalid_token())?;
         let permit = self.executor.read_permit(call.consistency()).await?;

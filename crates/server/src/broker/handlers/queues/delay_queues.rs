@@ -34,9 +34,9 @@ impl QueuesHandler {
                     let is_named = |name: &str| may_recall || is_visible(name);
                     let found = machine.delay_queues(store, target.as_deref(), after.as_deref(), is_named);
                     found.map(|(page, rest)| {
-                        let shown = page.into_iter().map(|it| {
-                            let messages = if is_visible(&it.name) { it.messages } else { 0 };
-                            v1::DelayQueue { name: it.name, messages }
+                        let shown = page.into_iter().map(|queue| {
+                            let messages = if is_visible(&queue.name) { queue.messages } else { 0 };
+                            v1::DelayQueue { name: queue.name, messages }
                         });
                         (shown.collect::<Vec<_>>(), rest)
                     })

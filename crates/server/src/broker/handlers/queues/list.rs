@@ -25,10 +25,12 @@ impl QueuesHandler {
         let mut scan = VitalsScan { prefix, after: after(page_token), limit: page_size + 1, finds_obstacles: true };
         let mut start = None;
         if unhealthy_first {
-            (start, scan.limit) = (scan.after.take().map(|token| parse_token(&token)).transpose()?, usize::MAX);
+            start = scan.after.take().map(|token| parse_token(&token)).transpose()?;
+            scan.limit = usize::MAX;
         }
         let _slot = self.executor.scan_slot(call.consistency()).await?;
-        let (mut first, mut rest) = (BTreeMap::new(), Some(scan));
+        let mut first = BTreeMap::new();
+        let mut rest = Some(scan);
         while let Some(scan) = rest {
             let page;
             (page, rest) = self.scan(call, scan, name_contains.clone()).await?;
