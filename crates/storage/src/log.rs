@@ -114,7 +114,8 @@ impl Log {
         let metrics = LogMetrics::register(&options.registry)
             .map_err(|error| LogError::Options(format!("failed to register metrics: {error}")))?;
         let queue = Queue::new(metrics.write_queue.clone(), options.idle_sync_after);
-        let (engine, groups) = (Arc::new(engine), RwLock::new(groups));
+        let engine = Arc::new(engine);
+        let groups = RwLock::new(groups);
         let shared = Arc::new(Shared {
             engine,
             queue,

@@ -130,7 +130,8 @@ impl DataDirectory {
         if ids.is_empty() {
             return self.remove(LOGOUTS);
         }
-        let (path, lines) = (self.root.join(LOGOUTS), Vec::from_iter(ids.iter().map(String::as_str)).join("\n"));
+        let path = self.root.join(LOGOUTS);
+        let lines = Vec::from_iter(ids.iter().map(String::as_str)).join("\n");
         durable::replace_file(&path, &LOGOUTS_SEAL.close(lines.as_bytes())).at(&path)
     }
 

@@ -71,7 +71,8 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, vec![7; kibibytes << 10]).unwrap();
         };
-        let (database, snapshot) = (directory.groups().join("1/db-1"), directory.groups().join("1/snapshots/4"));
+        let database = directory.groups().join("1/db-1");
+        let snapshot = directory.groups().join("1/snapshots/4");
         write(&database.join("1.sst"), 64);
         write(&snapshot.join("2.sst"), 128);
         fs::hard_link(database.join("1.sst"), snapshot.join("1.sst")).unwrap();

@@ -70,7 +70,8 @@ impl StagedStores {
     /// Durably moves the staged stores into place and records the cluster ID. The caller must flush and close the
     /// stores first.
     pub fn take_over(self, cluster_id: u64) -> Result<(), FileError> {
-        let (from, root) = (self.groups(), &self.directory.root);
+        let from = self.groups();
+        let root = &self.directory.root;
         durable::sync_directory(&from).at(&from)?;
         fs::rename(&from, self.directory.groups()).at(&from)?;
         durable::sync_directory(root).at(root)?;

@@ -65,7 +65,8 @@ impl Seal {
             return Err(SealError::Magic);
         }
         let body_end = length - CHECKSUM_BYTES;
-        let (computed, stored) = (crc32fast::hash(&sealed[..body_end]), big_endian(&sealed[body_end..]));
+        let computed = crc32fast::hash(&sealed[..body_end]);
+        let stored = big_endian(&sealed[body_end..]);
         if computed != stored {
             return Err(SealError::Checksum { computed, stored });
         }

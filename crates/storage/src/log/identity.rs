@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn an_identity_is_persistent_and_unique() {
-        let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let one = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let identity = open(one.path()).unwrap();
         assert_eq!(open(one.path()).unwrap(), identity);
         assert_ne!(open(other.path()).unwrap(), identity);

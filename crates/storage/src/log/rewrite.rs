@@ -43,7 +43,8 @@ pub(super) fn rewrite(shared: &Shared, sealed: u64) -> Result<(), LogError> {
     // The node keeps writing during the copy, so leave as much space again.
     let needed = 2 * copied_bytes + space::RESERVE_BYTES;
     space::check(directory(shared), needed).map_err(incomplete)?;
-    let (engine, manager) = (&shared.engine, shared.engine.purge_manager());
+    let engine = &shared.engine;
+    let manager = shared.engine.purge_manager();
     let (_, last_rewritten) = engine.file_span(LogQueue::Rewrite);
     guarded(shared, || {
         manager.must_rewrite_rewrite_queue();
@@ -87,7 +88,8 @@ fn empty_recycled(shared: &Shared, first_used: u64) -> io::Result<()> {
 /// Reads all live entries, and returns their size. If the copy itself met a corrupt entry, it would stop the node, and
 /// do so again after every restart.
 fn verify_entries(shared: &Shared) -> Result<u64, LogError> {
-    let (engine, mut bytes) = (&shared.engine, 0_u64);
+    let engine = &shared.engine;
+    let mut bytes = 0_u64;
     for group in engine.raft_groups() {
         let (Some(first), Some(last)) = (engine.first_index(group), engine.last_index(group)) else { continue };
         for index in first..=last {

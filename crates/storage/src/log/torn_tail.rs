@@ -99,14 +99,16 @@ fn find_corruption(file: &[u8], signature: u32, stamp: Option<&Stamp>) -> Option
 fn record_length(bytes: &[u8], signature: u32, stamp: Option<&Stamp>) -> Option<usize> {
     let (length, rest) = bytes.split_first_chunk::<8>()?;
     let (footer_offset, _) = rest.split_first_chunk::<8>()?;
-    let (length, compression) = (u64::from_be_bytes(*length) >> 8, length[7]);
+    let compression = length[7];
+    let length = u64::from_be_bytes(*length) >> 8;
     let footer_offset = u64::from_be_bytes(*footer_offset);
     if compression > 1 || length > bytes.len() as u64 || footer_offset > length || footer_offset < RECORD_HEADER as u64
     {
         return None;
     }
     // The casts are lossless, because both values are at most `bytes.len()`.
-    let (length, footer_offset) = (length as usize, footer_offset as usize);
+    let length = length as usize;
+    let footer_offset = footer_offset as usize;
     let (footer, checksum) = bytes[footer_offset..length].split_last_chunk::<CHECKSUM>()?;
     // Compare the log ID first, because that is much cheaper than computing the checksum. This matters because the
     // function is called for every byte offset in a torn write.

@@ -137,7 +137,8 @@ impl Snapshot {
     pub(crate) fn link_into(&self, target: &Path) -> Result<(), SnapshotError> {
         fs::create_dir(target).at(target)?;
         for file in &self.manifest.files {
-            let (from, to) = (self.path(file), target.join(&file.name));
+            let from = self.path(file);
+            let to = target.join(&file.name);
             link_or_copy(&from, &to).at(&to)?;
         }
         Ok(durable::sync_directory(target).at(target)?)

@@ -118,7 +118,8 @@ pub fn import_chunk(store: &mut impl Store, chunk: &Bytes) -> Result<(), ChunkEr
     while rows.has_remaining() {
         let tag = rows.get_u8();
         let table = Table::ALL.into_iter().find(|table| *table as u8 == tag).ok_or(ChunkError::UnknownTable(tag))?;
-        let (key, value) = (take_field(&mut rows)?, take_field(&mut rows)?);
+        let key = take_field(&mut rows)?;
+        let value = take_field(&mut rows)?;
         if !table.is_written_once() {
             store.put(table, &key, value);
         } else if store.get(table, &key)?.is_none() {

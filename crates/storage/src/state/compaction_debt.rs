@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_sample_is_reused_only_without_writes_and_pressure() {
-        let (cache, now) = (DebtCache::default(), Instant::now());
+        let cache = DebtCache::default();
+        let now = Instant::now();
         assert_eq!(cache.get(1, now, || files(3)), files(3));
         assert_eq!(cache.get(1, now, || files(4)), files(3));
         assert_eq!(cache.get(2, now, || files(30)), files(30));

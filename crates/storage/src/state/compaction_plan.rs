@@ -30,12 +30,14 @@ struct Demand {
 impl CompactionPlan {
     /// Measures the databases of `readers`. This is cheap for those that have not changed, but may block.
     pub fn measure(resources: &StateResources, readers: &[StateReader]) -> Result<CompactionPlan, StateError> {
-        let (options, mut demands) = (resources.options().clone(), Vec::new());
+        let options = resources.options().clone();
+        let mut demands = Vec::new();
         for reader in readers.iter().filter(|reader| reader.compacts) {
             let database = reader.committed.read().database().clone();
             for family in Family::ALL {
                 let sizes = database.file_sizes(family)?;
-                let (table_bytes, blob_bytes) = (sizes.table_output_bytes(&options), sizes.blob_output_bytes(&options));
+                let table_bytes = sizes.table_output_bytes(&options);
+                let blob_bytes = sizes.blob_output_bytes(&options);
                 demands.push(Demand { database: database.clone(), family, table_bytes, blob_bytes });
             }
         }
@@ -57,7 +59,9 @@ impl CompactionPlan {
     /// # Errors
     /// Fails if a mode cannot be set. The other column families are still updated.
     pub fn apply(self, room_bytes: u64, is_reclaiming: bool) -> Result<bool, StateError> {
-        let (mut granted, mut is_busy, mut outcome) = (Vec::new(), false, Ok(()));
+        let mut granted = Vec::new();
+        let mut is_busy = false;
+        let mut outcome = Ok(());
         for demand in &self.demands {
             let concurrent: u64 = granted.iter().rev().take(self.options.compactions_max() - 1).sum();
             let wanted = demand.database.wanted_mode(demand.family, is_reclaiming, &self.options);

@@ -105,7 +105,8 @@ impl Database {
         // RocksDB needs no write-ahead log, because the Raft log serves that purpose.
         writes.disable_wal(true);
         let directory = DirectoryGuard::kept(path);
-        let (debt, compaction) = Default::default();
+        let debt = Default::default();
+        let compaction = Default::default();
         Database { db, writes, debt, compaction, directory, _in_use: resources.corruption().clone() }
     }
 
@@ -232,7 +233,8 @@ impl Database {
 
     /// Returns the sizes of a column family's files. Blocks on disk I/O if they have changed.
     pub(super) fn file_sizes(&self, family: Family) -> Result<FileSizes, rocksdb::Error> {
-        let (handle, mut state) = (self.family(family), self.compaction[family as usize].lock());
+        let handle = self.family(family);
+        let mut state = self.compaction[family as usize].lock();
         let version = self.db.property_int_value_cf(handle, CURRENT_SUPER_VERSION_NUMBER)?;
         if version.is_none() || version != state.version {
             let number = |name: &str| self.db.property_int_value_cf(handle, name).map(Option::unwrap_or_default);
@@ -304,7 +306,8 @@ impl Database {
     /// Drops the table files of a paused column family whose rows have all been deleted. Does nothing if that is not
     /// safe yet, so call it repeatedly. Blocks on disk I/O.
     pub(super) fn drop_dead_files(&self, family: Family) -> Result<(), rocksdb::Error> {
-        let (handle, mut state) = (self.family(family), self.compaction[family as usize].lock());
+        let handle = self.family(family);
+        let mut state = self.compaction[family as usize].lock();
         let is_zero = |name: &PropName| self.db.property_int_value(name).map(|count| count == Some(0));
         // A compaction that started before the pause could move tombstones into the ranges.
         if !state.mode.is_paused
@@ -359,7 +362,8 @@ impl Database {
             let options = mode.options();
             let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
             // RocksDB applies the options even if it fails to write them to a file.
-            (state.mode, state.mode_set_at) = (mode, Some(Instant::now()));
+            state.mode = mode;
+            state.mode_set_at = Some(Instant::now());
             self.db.set_options_cf(self.family(family), &options)?;
         }
         Ok(())

@@ -61,7 +61,8 @@ pub(super) fn find(db: &DB, family: Family, handle: &ColumnFamily) -> Result<Vec
 
 /// Returns whether any row exists in the key range of `file`.
 fn has_rows(db: &DB, handle: &ColumnFamily, file: &TableFile) -> Result<bool, rocksdb::Error> {
-    let (mut options, mut end) = (ReadOptions::default(), file.last_key.clone());
+    let mut options = ReadOptions::default();
+    let mut end = file.last_key.clone();
     end.push(0);
     options.set_iterate_upper_bound(end);
     options.fill_cache(false);

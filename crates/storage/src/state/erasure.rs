@@ -105,7 +105,8 @@ impl FileErasure {
     pub fn advance(&mut self) -> Result<ErasureStep, FileErasureError> {
         self.check_current()?;
         self.check_space()?;
-        let (database, corruption) = (&self.database, self.resources.corruption());
+        let database = &self.database;
+        let corruption = self.resources.corruption();
         let reported = |error| StateError::reported(error, corruption);
         match &mut self.stage {
             Stage::Flush => {
@@ -171,7 +172,8 @@ impl FileErasure {
     }
 
     fn check_space(&self) -> Result<(), FileErasureError> {
-        let (options, mut output_bytes) = (self.resources.options(), 0_u64);
+        let options = self.resources.options();
+        let mut output_bytes = 0_u64;
         for family in Family::ALL {
             let sizes = self.database.file_sizes(family).map_err(StateError::from)?;
             output_bytes = output_bytes.max(sizes.table_output_bytes(options) + sizes.blob_output_bytes(options));

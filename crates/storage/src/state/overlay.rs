@@ -76,7 +76,8 @@ impl Overlay {
                 let pending = rows.at_mut(place);
                 assert!(pending.value.is_none() || !table.is_written_once(), "{table:?} row {key:?} was written twice");
                 self.bytes -= pending.value_bytes;
-                (pending.value, pending.value_bytes) = (Some(value), value_bytes);
+                pending.value = Some(value);
+                pending.value_bytes = value_bytes;
             }
             Err(place) => {
                 self.bytes += PENDING_BYTES;
@@ -122,7 +123,8 @@ impl Overlay {
                     Ok(place) => {
                         let below = rows.at_mut(place);
                         self.bytes = self.bytes + pending.value_bytes - below.value_bytes;
-                        (below.value, below.value_bytes) = (pending.value, pending.value_bytes);
+                        below.value = pending.value;
+                        below.value_bytes = pending.value_bytes;
                     }
                 }
             }
@@ -151,7 +153,8 @@ pub(super) fn layered<'a>(
     upper: impl Iterator<Item = (&'a RowKey, &'a Pending)>,
     lower: impl Iterator<Item = (&'a RowKey, &'a Pending)>,
 ) -> impl Iterator<Item = (&'a RowKey, &'a Pending)> {
-    let (mut upper, mut lower) = (upper.peekable(), lower.peekable());
+    let mut upper = upper.peekable();
+    let mut lower = lower.peekable();
     std::iter::from_fn(move || {
         let order = match (upper.peek(), lower.peek()) {
             (Some((above, _)), Some((below, _))) => above.cmp(below),
@@ -210,7 +213,8 @@ mod tests {
 
     #[test]
     fn a_row_deleted_in_a_later_commit_leaves_no_trace() {
-        let (mut lower, mut upper) = (Overlay::new(), Overlay::new());
+        let mut lower = Overlay::new();
+        let mut upper = Overlay::new();
         upper.put(Table::Messages, b"k", value("v"));
         upper.delete(Table::Ready, b"old");
         lower.absorb(&mut upper);
@@ -226,7 +230,8 @@ mod tests {
 
     #[test]
     fn the_upper_layer_takes_precedence() {
-        let (mut lower, mut upper) = (Overlay::new(), Overlay::new());
+        let mut lower = Overlay::new();
+        let mut upper = Overlay::new();
         for key in [b"a", b"b", b"d"] {
             lower.put(Table::Queues, key, value("lower"));
         }

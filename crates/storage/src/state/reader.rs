@@ -46,7 +46,8 @@ pub struct ExportStart {
 
 impl ExportStart {
     fn read(view: &View<'_>) -> Result<ExportStart, rocksdb::Error> {
-        let (mut rows, mut meta) = (view.rows(Table::Meta), MemoryStore::default());
+        let mut rows = view.rows(Table::Meta);
+        let mut meta = MemoryStore::default();
         while let Some((key, value)) = rows.current() {
             meta.put(Table::Meta, key, Bytes::copy_from_slice(value));
             rows.advance();
@@ -141,7 +142,8 @@ impl StateReader {
         // The page must not extend past the buffered writes that were copied.
         let mut last = pending.get(PAGE_ROWS_MAX - 1).map(|(key, _)| key.clone());
         let to = last.as_ref().map_or_else(|| to.to_vec(), |last| [&last[..], &[0]].concat());
-        let (mut counted, mut bytes) = (0, 0);
+        let mut counted = 0;
+        let mut bytes = 0;
         let is_full = |found: &scan::RowList| {
             bytes += found[counted..].iter().map(|(_, value)| value.size()).sum::<usize>();
             counted = found.len();
@@ -206,7 +208,8 @@ impl StoreRead for StateReader {
     }
 
     fn get_many(&self, table: Table, keys: &[RowKey]) -> Result<Vec<Option<Value>>, StoreError> {
-        let (mut values, mut unbuffered) = (vec![None; keys.len()], Vec::new());
+        let mut values = vec![None; keys.len()];
+        let mut unbuffered = Vec::new();
         let database = {
             let committed = self.committed.read();
             for (key, value) in keys.iter().zip(&mut values) {

@@ -108,7 +108,8 @@ impl FileScrub {
             let listed = snapshot.files().iter().cloned().chain([manifest]);
             candidates.extend(listed.map(|file| (snapshot.path(&file), Some(file))));
         }
-        let (mut files, mut inodes) = (Vec::new(), BTreeSet::new());
+        let mut files = Vec::new();
+        let mut inodes = BTreeSet::new();
         for (path, listed) in candidates {
             // Verify hard-linked files only once. A missing file stays in the list, so that opening it reports the
             // error.

@@ -38,7 +38,8 @@ fn verify_record(input: &mut Input) -> Result<(), VerifyErrorKind> {
     let offset = input.offset();
     let (mut fields, mut checksums) = input.read(RECORD_HEADER_BYTES)?.split_at(24);
     ensure(checksums.get_u32_le() == masked(crc32c(fields)), "blob header", offset)?;
-    let (length, expected) = (fields.get_u64_le().saturating_add(fields.get_u64_le()), checksums.get_u32_le());
+    let length = fields.get_u64_le().saturating_add(fields.get_u64_le());
+    let expected = checksums.get_u32_le();
     let mut actual = 0;
     input.consume(length, |chunk| actual = crc32c_append(actual, chunk))?;
     ensure(masked(actual) == expected, "blob", offset)

@@ -16,11 +16,13 @@ const HEADER_BYTES: usize = 7;
 /// always ignores such a record. Without this check, a corrupt record length could silently roll back the database.
 pub(super) fn verify_next(input: &mut Input, is_live: bool) -> Result<(), VerifyErrorKind> {
     let length = input.remaining().min(BLOCK_BYTES);
-    let (end, is_full) = (input.offset() + length, length == BLOCK_BYTES);
+    let end = input.offset() + length;
+    let is_full = length == BLOCK_BYTES;
     let mut rest = input.read(length)?;
     while rest.len() >= HEADER_BYTES {
         let offset = end - rest.len() as u64;
-        let (expected, data_bytes) = (rest.get_u32_le(), usize::from(rest.get_u16_le()));
+        let expected = rest.get_u32_le();
+        let data_bytes = usize::from(rest.get_u16_le());
         // The checksum covers the type and the data.
         let Some((record, next)) = rest.split_at_checked(1 + data_bytes) else {
             return ensure(is_live && !is_full, "manifest record", offset);

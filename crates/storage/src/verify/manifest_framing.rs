@@ -42,7 +42,8 @@ pub(crate) fn check(directory: &Path) -> Result<(), ManifestFramingError> {
 }
 
 fn find_corruption(file: &File) -> Option<u64> {
-    let (mut block, mut begin) = (Vec::new(), 0);
+    let mut block = Vec::new();
+    let mut begin = 0;
     while file.take(BLOCK_BYTES).read_to_end(&mut block).ok()? > 0 {
         if let Some(offset) = find_corruption_in_block(&block) {
             return Some(begin + offset as u64);

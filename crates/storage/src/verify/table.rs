@@ -141,7 +141,9 @@ impl Layout {
 /// Verifies the footer of an SST file. Returns the file's checksum salt and the length of its metaindex block.
 fn verify_footer(footer: &[u8], offset: u64) -> Result<(u32, u64), VerifyErrorKind> {
     let mut fields = &footer[5..];
-    let (expected, salt, metaindex_size) = (fields.get_u32_le(), fields.get_u32_le(), fields.get_u32_le());
+    let expected = fields.get_u32_le();
+    let salt = fields.get_u32_le();
+    let metaindex_size = fields.get_u32_le();
     let mut covered = footer.to_vec();
     covered[5..9].fill(0);
     ensure(checksum(&covered, salt, offset) == expected, "table footer", offset)?;

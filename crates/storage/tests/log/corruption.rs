@@ -16,7 +16,8 @@ fn ten_records(directory: &Path) -> (PathBuf, Vec<usize>, Vec<Vec<u8>>) {
     let length = || fs::metadata(&files(directory)[0]).unwrap().len();
     let mark = || fs::read(directory.join(MARK)).unwrap();
     drop(log);
-    let (mut ends, mut marks) = (vec![length() as usize], vec![mark()]);
+    let mut ends = vec![length() as usize];
+    let mut marks = vec![mark()];
     for index in 0..10 {
         let log = open(directory);
         append(&log, 1, vec![entry(1, 1, index, 200)]);
@@ -73,7 +74,8 @@ fn garbage_after_the_last_record_is_truncated() {
 fn a_byte_flipped_anywhere_before_the_last_record_is_never_served() {
     let directory = tempfile::tempdir().unwrap();
     let (file, ends, _) = ten_records(directory.path());
-    let (mut on_open, mut on_read) = (0, 0);
+    let mut on_open = 0;
+    let mut on_read = 0;
     for position in (0..ends[9]).step_by(3) {
         let corrupt = copy(directory.path());
         flip(&corrupt.path().join(file.file_name().unwrap()), position);
@@ -156,7 +158,8 @@ fn a_missing_log_file_is_detected() {
 
 #[test]
 fn corruption_found_while_old_files_are_rewritten_is_reported() {
-    let (directory, options) = (tempfile::tempdir().unwrap(), small_files());
+    let directory = tempfile::tempdir().unwrap();
+    let options = small_files();
     let log = Log::open(directory.path(), options.clone()).unwrap();
     append(&log, 2, entries(2, 1, 0..1));
     let file = files(directory.path()).remove(0);

@@ -57,7 +57,8 @@ fn write_round(log: &Log, acknowledged: &Arc<Acknowledged>, mut index: u64) -> u
         let count = 1 + index % 4;
         // Write a vote before the entries of each new term.
         if index == 0 || term(index - 1) < term(index + count - 1) {
-            let (vote, acknowledged) = (term(index + count - 1), acknowledged.clone());
+            let vote = term(index + count - 1);
+            let acknowledged = acknowledged.clone();
             let written = Box::new(move |result: Written| {
                 result.unwrap();
                 acknowledged.vote.store(vote, Ordering::SeqCst);
@@ -96,7 +97,8 @@ fn check_copy(copy: &Path, options: LogOptions, entries_min: u64, vote_min: u64)
 #[test]
 fn acknowledged_writes_survive_a_crash() {
     let directory = tempfile::tempdir().unwrap();
-    let (original, copy) = (directory.path().join("original"), directory.path().join("copy"));
+    let original = directory.path().join("original");
+    let copy = directory.path().join("copy");
     let options = || LogOptions { registry: Default::default(), ..small_files() };
     let log = Log::open(&original, options()).unwrap();
     let acknowledged = Arc::new(Acknowledged::default());

@@ -111,7 +111,8 @@ fn a_stale_sync_marker_after_a_power_failure_is_harmless() {
     append(&log, 1, entries(1, 1, 6..7));
     drop(log);
     // A new write updates the sync marker file, so log truncation can be detected again.
-    let (file, length) = (files(directory.path()).remove(0), fs::metadata(&files(directory.path())[0]).unwrap().len());
+    let file = files(directory.path()).remove(0);
+    let length = fs::metadata(&files(directory.path())[0]).unwrap().len();
     fs::OpenOptions::new().write(true).open(&file).unwrap().set_len(length - 1).unwrap();
     assert!(is_refused(directory.path()));
 }
@@ -171,7 +172,8 @@ fn a_log_of_an_older_format_is_refused_and_left_untouched() {
 #[test]
 fn a_vote_is_kept_outside_of_the_log() {
     let root = tempfile::tempdir().unwrap();
-    let (log_directory, votes) = (root.path().join("log"), root.path().join("votes"));
+    let log_directory = root.path().join("log");
+    let votes = root.path().join("votes");
     let options = || LogOptions { votes_directory: Some(votes.clone()), ..LogOptions::default() };
     let log = Log::open(&log_directory, options()).unwrap();
     for vote in ["first", "second"] {

@@ -85,7 +85,8 @@ fn votes_and_entries_are_written_in_the_order_of_the_calls() {
     let release = hold_writer(&log);
     let (sender, order) = mpsc::channel();
     for step in 0..50_u64 {
-        let (vote, entry_written) = (sender.clone(), sender.clone());
+        let vote = sender.clone();
+        let entry_written = sender.clone();
         let value = Bytes::from(step.to_string());
         log.put(1, b"vote", value, Box::new(move |result| vote.send((step, "vote", result)).unwrap())).unwrap();
         let written = Box::new(move |result| entry_written.send((step, "entry", result)).unwrap());

@@ -48,8 +48,10 @@ fn pages_are_bounded_and_together_equal_a_scan() {
     store.put(Table::Messages, &key(ROWS), value(ROWS));
     store.commit(b"applied").unwrap();
 
-    let (reader, end) = (store.reader(), key(ROWS + 1));
-    let (mut all, mut next) = (Vec::new(), Some(Vec::new()));
+    let reader = store.reader();
+    let end = key(ROWS + 1);
+    let mut all = Vec::new();
+    let mut next = Some(Vec::new());
     while let Some(from) = next {
         let (rows, last) = reader.scan_page(Table::Messages, &from, &end).unwrap();
         assert!(rows.iter().map(|(_, value)| value.size()).sum::<usize>() < 500_000);

@@ -49,7 +49,8 @@ impl Replica {
         let message = |number: u64| {
             let message_id = number.checked_rem(distinct_ids).map(|id| id.to_string()).unwrap_or_default();
             let content = Content { body: vec![0; 100].into(), message_id, ..Default::default() };
-            let (due_at_ms, priority) = (ALL_DUE_MS - number * 7919 % 1000, (number % 3) as u32);
+            let due_at_ms = ALL_DUE_MS - number * 7919 % 1000;
+            let priority = (number % 3) as u32;
             PublishMessage {
                 exchange: exchange.into(),
                 routing_key: "q".into(),
@@ -66,7 +67,8 @@ impl Replica {
             );
         }
         for attachment in 1..=CONSUMERS {
-            let (queue, consumer_id) = ("q".into(), attachment.to_string());
+            let queue = "q".into();
+            let consumer_id = attachment.to_string();
             replica.apply(
                 1,
                 Command::Attach(Attach { queue, consumer_id, attachment, credit: CREDIT, ..Default::default() }),
@@ -83,7 +85,8 @@ impl Replica {
 
     /// Lets the timer and the consumers take turns until every message is acknowledged. Returns the number of ticks.
     fn deliver_all(&mut self) -> u64 {
-        let (mut ticks, mut unacked) = (0, vec![VecDeque::new(); CONSUMERS as usize]);
+        let mut ticks = 0;
+        let mut unacked = vec![VecDeque::new(); CONSUMERS as usize];
         for turn in (0..=unacked.len()).cycle() {
             let command = match unacked.get_mut(turn) {
                 Some(leases) if !leases.is_empty() => Command::Ack(Ack {
@@ -119,7 +122,8 @@ impl Replica {
 /// Checks for at most 0.05 writes per message, and at most 100 ticks per 500,000 messages.
 fn check_counts(messages: u64, distinct_ids: u64) {
     let mut replica = Replica::with_burst("", messages, distinct_ids);
-    let (ticks, writes) = (replica.deliver_all(), replica.store.writes);
+    let ticks = replica.deliver_all();
+    let writes = replica.store.writes;
     println!("{messages} messages took {ticks} ticks and {writes} writes");
     assert!(ticks <= messages / 5000 && writes <= messages / 20);
 }

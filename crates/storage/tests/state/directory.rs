@@ -35,7 +35,8 @@ fn a_store_of_an_older_format_is_refused_and_left_untouched() {
 
 #[test]
 fn a_crash_rolls_the_state_back_to_the_last_flush() {
-    let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let mut store = used_state(directory.path(), b"first");
     store.flush().unwrap();
     store.delete(Table::Queues, b"q");
@@ -51,7 +52,8 @@ fn a_crash_rolls_the_state_back_to_the_last_flush() {
 
 #[test]
 fn a_flush_survives_a_kill_in_all_column_families() {
-    let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let mut store = open(directory.path());
     for table in Table::ALL {
         store.put(table, b"k", Bytes::from_static(b"v"));

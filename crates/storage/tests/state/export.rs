@@ -22,8 +22,10 @@ fn publish(store: &mut StateStore, numbers: Range<u32>) {
 
 #[test]
 fn an_imported_store_has_the_same_rows_and_exports_the_same_chunks() {
-    let (from, to) = (tempdir().unwrap(), tempdir().unwrap());
-    let (mut store, mut copy) = (open(from.path()), open(to.path()));
+    let from = tempdir().unwrap();
+    let to = tempdir().unwrap();
+    let mut store = open(from.path());
+    let mut copy = open(to.path());
     for table in Table::ALL {
         for key in [&[][..], &[0], &[0xff; 200]] {
             store.insert(table, key, Bytes::from(vec![table as u8; key.len()]));
@@ -75,7 +77,8 @@ fn an_export_has_neither_deleted_rows_nor_later_commits() {
     store.delete(Table::Messages, &1_u32.to_be_bytes());
     store.commit(b"deleted").unwrap();
 
-    let (reader, mut chunks) = (store.reader(), Vec::new());
+    let reader = store.reader();
+    let mut chunks = Vec::new();
     let meanwhile = |start: ExportStart| {
         assert_eq!(start.applied, "deleted");
         publish(&mut store, 2..3);

@@ -46,7 +46,8 @@ fn measure_idle_state_cost() {
     let resources = StateResources::new(StateOptions::default()).unwrap();
     let before = usage();
     let report = |step: &str, began: Instant| {
-        let (ms, now) = (began.elapsed().as_millis(), usage());
+        let ms = began.elapsed().as_millis();
+        let now = usage();
         let [memory, files, threads] = [0, 1, 2].map(|part| (now[part] - before[part]) / STORES as f64);
         let memtables = resources.memory().memtable_bytes / STORES / 1024;
         let disk = DataDirectory::new(root).space().state_bytes / STORES as u64 / 1024;

@@ -55,7 +55,8 @@ fn length(path: &Path) -> u64 {
 }
 
 fn flip(path: &Path, offset: u64) {
-    let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ (1 << (offset % 8))], offset).unwrap();
 }
@@ -156,7 +157,8 @@ fn corruption_that_matches_the_manifest_is_detected_by_the_embedded_checksums() 
     let (directory, store) = filled(3);
     let snapshot = store.snapshot_builder().build().unwrap();
     drop(store);
-    let (files, scratch) = (directory.path().join("snapshots/1"), tempdir().unwrap());
+    let files = directory.path().join("snapshots/1");
+    let scratch = tempdir().unwrap();
     flip(&largest(&files, ".blob"), 80);
     write_matching_manifest(&snapshot, &files);
 
@@ -199,7 +201,8 @@ fn a_scrub_ignores_files_that_are_removed_meanwhile() {
         while scrub.advance(1).unwrap() == 0 {}
         scrub
     };
-    let (across_compaction, across_installation) = (started(&store), started(&store));
+    let across_compaction = started(&store);
+    let across_installation = started(&store);
     (0..ROWS / 2).for_each(|number| store.delete(Table::Messages, &number.to_be_bytes()));
     store.commit(b"applied").unwrap();
     reclaim_until(&store, u64::MAX, || store.current_snapshot().unwrap().stale_bytes() > 0);

@@ -39,7 +39,8 @@ fn measure() -> Cost {
     // Compaction is disabled, because its progress would make the result depend on timing.
     let options = StateOptions { memory_bytes: MEMORY_BYTES, compacts: false, ..StateOptions::default() };
     let store = StateStore::open(directory.path(), &StateResources::new(options).unwrap()).unwrap();
-    let (machine, reader) = (&mut Machine::open(&store).unwrap(), store.reader());
+    let machine = &mut Machine::open(&store).unwrap();
+    let reader = store.reader();
     let mut store = CountingStore { store, writes: 0 };
     store.apply(machine, 1, Command::DeclareQueue(DeclareQueue { queue: "q".into(), ..DeclareQueue::default() }));
     for batch in 0..MESSAGES / BATCH {

@@ -56,7 +56,8 @@ fn the_transfer_order_does_not_depend_on_file_numbers() {
 
 #[test]
 fn a_transferred_snapshot_equals_its_source() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let mut source = open(from.path());
     commit_steps(&mut source, 1..=500);
     let snapshot = source.snapshot_builder().build().unwrap();
@@ -90,7 +91,9 @@ fn a_transferred_snapshot_equals_its_source() {
 
 #[test]
 fn an_installed_snapshot_survives_a_crash() {
-    let (from, to, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let mut source = open(from.path());
     commit_steps(&mut source, 1..=50);
     let snapshot = source.snapshot_builder().build().unwrap();
@@ -109,7 +112,8 @@ fn an_installed_snapshot_survives_a_crash() {
 
 #[test]
 fn the_state_is_never_older_than_its_snapshot_after_a_crash() {
-    let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let mut store = open(directory.path());
     commit_steps(&mut store, 1..=40);
     let snapshot = store.snapshot_builder().build().unwrap();
@@ -171,7 +175,8 @@ fn an_older_snapshot_is_kept_only_while_in_use() {
 
 #[test]
 fn a_snapshot_begun_before_another_was_installed_does_not_replace_it() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let mut source = open(from.path());
     commit_steps(&mut source, 1..=30);
     let snapshot = source.snapshot_builder().build().unwrap();
@@ -238,7 +243,9 @@ fn an_unfinished_transfer_leaves_no_files() {
 
 #[test]
 fn an_installation_that_was_killed_before_the_switch_can_be_repeated() {
-    let (from, to, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
+    let copy = tempfile::tempdir().unwrap();
     let mut source = open(from.path());
     commit_steps(&mut source, 1..=30);
     let snapshot = source.snapshot_builder().build().unwrap();
@@ -322,7 +329,8 @@ fn a_corrupt_manifest_is_refused() {
 
 #[test]
 fn a_snapshot_with_a_mismatched_applied_record_is_not_installed() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let mut source = open(from.path());
     commit_steps(&mut source, 1..=10);
     let first = source.snapshot_builder().build().unwrap();
@@ -396,7 +404,8 @@ fn a_corrupt_local_snapshot_is_reported_and_not_installed() {
 
 #[test]
 fn an_empty_state_has_a_snapshot_too() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let source = open(from.path());
     assert!(source.current_snapshot().is_none());
     let snapshot = source.snapshot_builder().build().unwrap();
@@ -410,8 +419,10 @@ fn an_empty_state_has_a_snapshot_too() {
 
 #[test]
 fn a_snapshot_of_an_unsupported_format_leaves_the_state_untouched() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (mut source, mut target) = (open(from.path()), open(to.path()));
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
+    let mut source = open(from.path());
+    let mut target = open(to.path());
     // These bytes encode a version 1 record with field 20 (`command_format`) set to 13.
     source.put(Table::Meta, b"machine", Bytes::from_static(&[1, 0xa0, 0x01, 13]));
     commit_steps(&mut source, 1..=9);
