@@ -44,14 +44,16 @@ pub async fn export_messages(
     output: impl Write,
 ) -> Result<Exported, ExportError> {
     let mut spool = Spool::new(states).map_err(ExportError::Spool)?;
-    let (mut token, mut advanced_at) = (Bytes::new(), Instant::now());
+    let mut token = Bytes::new();
+    let mut advanced_at = Instant::now();
     loop {
         let page = client.export_page(queue, filter.clone(), token.clone()).await?;
         page.messages.into_iter().try_for_each(|message| spool.push(message)).map_err(ExportError::Spool)?;
         if page.next_page_token.is_empty() {
             return spool.write(output).map_err(ExportError::Output);
         } else if page.next_page_token != token {
-            (token, advanced_at) = (page.next_page_token, Instant::now());
+            token = page.next_page_token;
+            advanced_at = Instant::now();
         } else if advanced_at.elapsed() < ROUTING_TIMEOUT {
             tokio::time::sleep(ROUTING_POLL_INTERVAL).await;
         } else {

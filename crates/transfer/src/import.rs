@@ -42,7 +42,8 @@ pub async fn import_messages(
     input: impl Read + Send + 'static,
 ) -> Result<Imported, ImportError> {
     let queue = client.describe_queue(queue).await?;
-    let (destination, producer_id) = (destination(&queue)?, producer_id(&queue, name));
+    let destination = destination(&queue)?;
+    let producer_id = producer_id(&queue, name);
     let producer = client.producer(&producer_id).await?;
     let stored = Position::decode(&producer.position).ok_or_else(|| ImportError::Conflict(producer_id.clone()))?;
 

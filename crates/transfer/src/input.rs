@@ -60,7 +60,8 @@ impl Destination {
             }
             Destination::Queue(name) if message.exchange.is_empty() => {
                 // The keys would name other queues.
-                (message.routing_key, message.additional_routing_keys) = (name.clone(), Vec::new());
+                message.routing_key = name.clone();
+                message.additional_routing_keys = Vec::new();
             }
             Destination::Queue(name) => message.queue.clone_from(name),
         }

@@ -165,7 +165,8 @@ fn invalid(field: &str, problem: impl std::fmt::Display, got: &str) -> LineError
 
 /// Writes a message as one line, with the given due time.
 pub fn write(output: &mut impl Write, publish: v1::PublishMessage, due_at_ms: i64) -> io::Result<()> {
-    let (message, timing) = (publish.message.unwrap_or_default(), publish.timing.unwrap_or_default());
+    let message = publish.message.unwrap_or_default();
+    let timing = publish.timing.unwrap_or_default();
     let (body, encoding) = match String::from_utf8(message.body.into()) {
         Ok(text) => (text, None),
         Err(binary) => (BASE64_STANDARD.encode(binary.as_bytes()), Some(Encoding::Base64)),

@@ -88,7 +88,8 @@ impl<'a> Spool<'a> {
         let Some(Visible::DueAtMs(due_at_ms)) = publish.timing.and_then(|timing| timing.visible) else {
             return Err(io::Error::other("the server sent a message without a due time"));
         };
-        let (group_hash, encoded) = (XxHash3_64::oneshot(publish.group.as_bytes()), publish.encode_to_vec());
+        let group_hash = XxHash3_64::oneshot(publish.group.as_bytes());
+        let encoded = publish.encode_to_vec();
         if blocks_group {
             let until_ms = self.blocked_until_ms.entry(group_hash).or_default();
             *until_ms = due_at_ms.max(*until_ms);
@@ -165,7 +166,8 @@ mod tests {
 
     /// Returns the IDs of the written messages, concatenated.
     fn written(messages: Vec<v1::ExportedMessage>) -> (String, Exported) {
-        let (mut spool, mut output) = (Spool::new(&[v1::MessageState::Scheduled]).unwrap(), Vec::new());
+        let mut spool = Spool::new(&[v1::MessageState::Scheduled]).unwrap();
+        let mut output = Vec::new();
         for message in messages {
             spool.push(message).unwrap();
         }
