@@ -83,7 +83,8 @@ pub fn watched_strictly(transport: Arc<dyn Transport>, timeout: Duration) -> Arc
 
 impl Transport for Watched {
     fn connect(&self, authority: String) -> BoxFuture<'static, io::Result<Connection>> {
-        let (connecting, rule) = (self.inner.connect(authority.clone()), self.rule.clone());
+        let connecting = self.inner.connect(authority.clone());
+        let rule = self.rule.clone();
         Box::pin(async move {
             let connection = connecting.await?;
             Ok(Connection::new(match rule {
@@ -121,7 +122,9 @@ impl KeepAlive {
     fn new(inner: Connection, side: Side) -> KeepAlive {
         let mut ticks = tokio::time::interval_at(Instant::now() + TICK, TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (traffic, silence, read_ahead) = Default::default();
+        let traffic = Default::default();
+        let silence = Default::default();
+        let read_ahead = Default::default();
         KeepAlive { inner, side, ticks, traffic, silence, read_ahead }
     }
 

@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn a_connection_answers_one_guess_and_a_fork_is_unaffected() {
-        let (connection, right) = (VerifiedPassword::default(), [1; 32]);
+        let connection = VerifiedPassword::default();
+        let right = [1; 32];
         assert!(!connection.matches(&right));
         connection.remember(right);
         assert!(connection.matches(&right) && !connection.matches(&[2; 32]));

@@ -78,7 +78,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ChecksummedStream<S> {
     fn poll_fill(&mut self, context: &mut Context<'_>, record_bytes: usize) -> Poll<io::Result<usize>> {
         if self.verified > 0 {
             self.buffer.copy_within(self.verified..self.end, 0);
-            (self.start, self.verified, self.end) = (0, 0, self.end - self.verified);
+            self.end -= self.verified;
+            self.start = 0;
+            self.verified = 0;
         }
         // Limit read-ahead past the current record, because the extra bytes may have to be moved to the front of the
         // buffer.
@@ -99,7 +101,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ChecksummedStream<S> {
                 sent => self.backlog_sent += sent,
             }
         }
-        (self.backlog, self.backlog_sent) = (Vec::new(), 0);
+        self.backlog = Vec::new();
+        self.backlog_sent = 0;
         Poll::Ready(Ok(()))
     }
 }
@@ -132,12 +135,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ChecksummedStream<S> {
         from: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_send_backlog(context))?;
-        let (mut slices, mut count, mut length) = ([IoSlice::new(&[]); 1 + SLICES_MAX], 1, 0);
+        let mut slices = [IoSlice::new(&[]); 1 + SLICES_MAX];
+        let mut count = 1;
+        let mut length = 0;
         for slice in from.iter().filter(|slice| !slice.is_empty()).take(SLICES_MAX) {
             let part = &slice[..slice.len().min(PAYLOAD_BYTES_MAX - length)];
             self.sent_crc.update(part);
             slices[count] = IoSlice::new(part);
-            (count, length) = (count + 1, length + part.len());
+            count += 1;
+            length += part.len();
         }
         let header = [length as u32, !(length as u32), self.sent_crc.clone().finalize()].map(u32::to_le_bytes);
         slices[0] = IoSlice::new(header.as_flattened());
@@ -181,7 +187,9 @@ mod tests {
         let sent: Vec<u8> = (0..600_000_u32).map(|number| (number % 251) as u8).collect();
         for (pipe_bytes, write_bytes) in [(7, 5000), (5000, 100), (100_000, 600_000), (1 << 20, 70_000)] {
             let (writer, reader) = tokio::io::duplex(pipe_bytes);
-            let (mut writer, mut reader, mut received) = (framed(writer), framed(reader), Vec::new());
+            let mut writer = framed(writer);
+            let mut reader = framed(reader);
+            let mut received = Vec::new();
             let write = async {
                 for chunk in sent.chunks(write_bytes) {
                     writer.write_all(chunk).await?;

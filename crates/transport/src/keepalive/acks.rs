@@ -24,7 +24,8 @@ impl AckScanner {
             let wanted = if self.frame.starts_with(&PING_ACK) { PING_BYTES } else { HEADER_BYTES };
             let (part, rest) = rest.split_at(rest.len().min(wanted - self.frame.len()));
             self.frame.extend_from_slice(part);
-            (input, self.skip) = (rest, 0);
+            input = rest;
+            self.skip = 0;
             if let Some(payload) = self.frame.strip_prefix(&PING_ACK) {
                 let Ok(payload) = payload.try_into().map(u64::from_be_bytes) else { continue };
                 found(payload);

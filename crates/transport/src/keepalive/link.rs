@@ -92,10 +92,12 @@ impl LinkUser {
 
     /// Records the connection's traffic, and returns whether the node still counts as alive.
     pub(super) fn tick(&mut self, traffic: Traffic, silence: Duration) -> bool {
-        let (now, mut state) = (Instant::now(), self.link.state.lock());
+        let now = Instant::now();
+        let mut state = self.link.state.lock();
         if std::mem::take(&mut self.has_ack) {
             state.unconfirmed -= self.before_ack;
-            (self.before_ack, self.since_ack) = (self.since_ack, 0);
+            self.before_ack = self.since_ack;
+            self.since_ack = 0;
             state.busy_until = state.busy_until.min(now + BUSY_GRACE + transit_time(state.unconfirmed));
         }
         self.since_ack += traffic.written;

@@ -100,9 +100,12 @@ impl Pings {
     pub(super) fn poll_send(&mut self, output: &mut Connection, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let distance = self.written - self.pinged;
         if (self.is_due || distance >= SPACING_BYTES) && self.is_between_frames && self.unsent.is_empty() {
-            (self.pinged, self.gap) = (self.written, self.gap.max(distance));
+            self.pinged = self.written;
+            self.gap = self.gap.max(distance);
             self.unsent = [&PING[..], &self.written.to_be_bytes()].concat();
-            (self.is_due, self.since_ping, self.needs_flush) = (false, Duration::ZERO, true);
+            self.is_due = false;
+            self.since_ping = Duration::ZERO;
+            self.needs_flush = true;
         }
         if self.needs_flush {
             ready!(self.poll_write(output, context))?;

@@ -65,7 +65,8 @@ async fn ask(transport: &dyn Transport, address: &str) -> io::Result<u8> {
 #[tokio::test]
 async fn only_peers_with_the_same_ca_connect() {
     let directory = tempfile::tempdir().unwrap();
-    let (ours, others) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let others = Authority::new();
     let server = Tls::open(ours.sign("127.0.0.1", &directory.path().join("a"))).unwrap();
     let address = echo(&server).await;
     let friend = Tls::open(ours.sign("b", &directory.path().join("b"))).unwrap();
@@ -152,7 +153,8 @@ async fn only_the_connections_of_known_hosts_stay_open() {
 #[tokio::test]
 async fn new_files_are_used_for_new_connections_and_bad_ones_are_not() {
     let directory = tempfile::tempdir().unwrap();
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let server = Tls::open(old.sign("127.0.0.1", &directory.path().join("a"))).unwrap();
     let address = echo(&server).await;
     let of_old = Tls::open(old.sign("b", &directory.path().join("b"))).unwrap();
@@ -189,7 +191,8 @@ async fn a_client_uses_a_renewed_certificate_for_its_next_connection() {
 #[tokio::test]
 async fn removing_a_ca_closes_only_its_connections() {
     let directory = tempfile::tempdir().unwrap();
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let files = new.sign("127.0.0.1", &directory.path().join("a"));
     let authorities = files.authority.clone().unwrap();
     std::fs::write(&authorities, old.pem.clone() + &new.pem).unwrap();
@@ -243,7 +246,8 @@ async fn a_tls_mismatch_is_reported_in_both_directions() {
 async fn a_mismatched_key_error_names_both_files() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
-    let (a, b) = (authority.sign("a", &directory.path().join("a")), authority.sign("b", &directory.path().join("b")));
+    let a = authority.sign("a", &directory.path().join("a"));
+    let b = authority.sign("b", &directory.path().join("b"));
     let mixed = TlsFiles { identity: a.identity.zip(b.identity).map(|(a, b)| (a.0, b.1)), authority: None };
     let error = Tls::open(mixed).unwrap_err().to_string();
     assert!(error.contains("a/cert.pem") && error.contains("b/key.pem"), "{error}");
@@ -283,7 +287,8 @@ async fn certificate_expiry_is_detected_without_a_reload() {
         let mut parameters = CertificateParams::default();
         parameters.not_after = rcgen::date_time_ymd(last_year, 12, 31);
         let certificate = parameters.signed_by(&KeyPair::generate().unwrap(), &authority.issuer).unwrap();
-        let (chain, issuers) = (vec![certificate.der().clone()], client_auth::Issuers { clients: true, nodes: false });
+        let chain = vec![certificate.der().clone()];
+        let issuers = client_auth::Issuers { clients: true, nodes: false };
         let until_untrusted = trust::until_untrusted(chain, issuers, tls.acceptor.current.subscribe());
         assert_eq!(tokio::time::timeout(Duration::from_secs(3600), until_untrusted).await.is_ok(), has_ended);
     }

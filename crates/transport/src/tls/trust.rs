@@ -22,7 +22,8 @@ pub(super) const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits until a connection to the peer port, or a node's connection to the client port, does not belong to a member.
 /// Each call is authorized when it starts, so this serves to end the streams that are already open.
 pub(super) fn until_not_member(remote: &Remote) -> impl Future<Output = ()> + use<> {
-    let (peer, node) = (remote.peer_certificate.clone(), remote.node_certificate.clone());
+    let peer = remote.peer_certificate.clone();
+    let node = remote.node_certificate.clone();
     // On the client port, a certificate that has never been a member's may be a user's.
     let mut must_be_member = peer.is_some() || node.as_ref().is_some_and(NodeCertificate::matches_known_host);
     async move {

@@ -65,7 +65,9 @@ fn role(remote: &Remote) -> &'static str {
 
 #[tokio::test]
 async fn each_ca_identifies_only_its_own_kind_of_client() {
-    let (nodes, clients, others) = (Authority::new(), Authority::new(), Authority::new());
+    let nodes = Authority::new();
+    let clients = Authority::new();
+    let others = Authority::new();
     let offered = [None, Some((&nodes, "node-1")), Some((&nodes, "ada")), Some((&clients, "node-1"))];
     for (client_ca, optional, expected) in [
         (None, false, ["anonymous", "node", "anonymous", "rejected"]),
@@ -86,7 +88,8 @@ async fn each_ca_identifies_only_its_own_kind_of_client() {
 
 #[tokio::test]
 async fn a_listener_without_node_hosts_recognizes_no_node() {
-    let (nodes, clients) = (Authority::new(), Authority::new());
+    let nodes = Authority::new();
+    let clients = Authority::new();
     for (optional, expected) in [(true, "anonymous"), (false, "rejected")] {
         let mut listener = Listener::new(Some(&clients), &nodes, optional);
         listener.tls.acceptor.node_hosts = None;
@@ -109,7 +112,8 @@ async fn an_open_connection_belongs_to_a_node_only_while_its_host_is_known() {
 
 #[tokio::test]
 async fn replacing_the_node_ca_closes_node_connections_even_if_clients_still_use_that_ca() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let listener = Listener::new(Some(&old), &old, false);
     let (mut server, mut client) = listener.connect(Some((&old, "node-1"))).await.unwrap();
     // Send as many bytes as an HTTP/2 preface, so that the preface timeout does not close the connection.
