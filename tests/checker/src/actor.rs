@@ -309,7 +309,8 @@ mod tests {
 
     #[test]
     fn only_definite_errors_count_as_failures() {
-        let (deadline, reason) = (Duration::ZERO, String::new());
+        let deadline = Duration::ZERO;
+        let reason = String::new();
         assert!(is_refusal(&Error::LeaseLost));
         assert!(is_refusal(&Error::Unavailable { deadline, cause: reason.clone().into() }));
         assert!(!is_refusal(&Error::Timeout { deadline, cause: reason.clone().into() }));

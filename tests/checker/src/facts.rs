@@ -214,7 +214,9 @@ impl<'h> Facts<'h> {
                 Value::Answer { call, answer, .. } => {
                     if let Some(position) = open.remove(call) {
                         let call = &mut self.calls[position];
-                        (call.ended_ns, call.kind, call.answer) = (event.time_ns, event.kind, answer.as_ref());
+                        call.ended_ns = event.time_ns;
+                        call.kind = event.kind;
+                        call.answer = answer.as_ref();
                     }
                 }
                 Value::ClusterEvent(_) => {}

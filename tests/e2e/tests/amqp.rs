@@ -268,7 +268,8 @@ async fn a_delayed_celery_task_is_stored_directly_in_its_queue() {
         let options = ExchangeDeclareOptions::default();
         channel.exchange_declare(exchange.into(), ExchangeKind::Topic, options, FieldTable::default()).await.unwrap();
         declare(&channel, queue, &[]).await;
-        let (key, options) = (format!("#.{queue}"), QueueBindOptions::default());
+        let key = format!("#.{queue}");
+        let options = QueueBindOptions::default();
         channel.queue_bind(queue.into(), exchange.into(), key.into(), options, FieldTable::default()).await.unwrap();
     }
     let digits: String = format!("{DELAY_S:028b}").chars().flat_map(|digit| [digit, '.']).collect();
@@ -286,11 +287,13 @@ async fn a_delayed_celery_task_is_stored_directly_in_its_queue() {
     let limits =
         [("x-max-length-bytes", AMQPValue::LongInt(1)), ("x-overflow", AMQPValue::LongString("reject-publish".into()))];
     declare(&channel, "full", &limits).await;
-    let (exchange, options) = ("celery_delayed_27", QueueBindOptions::default());
+    let exchange = "celery_delayed_27";
+    let options = QueueBindOptions::default();
     channel.queue_bind("full".into(), exchange.into(), "#.full".into(), options, FieldTable::default()).await.unwrap();
     let channel = connection.create_channel().await.unwrap();
     channel.tx_select().await.unwrap();
-    let (key, options) = (digits + "full", BasicPublishOptions::default());
+    let key = digits + "full";
+    let options = BasicPublishOptions::default();
     channel.basic_publish(exchange.into(), key.into(), options, b"task", BasicProperties::default()).await.unwrap();
     assert!(channel.tx_commit().await.is_err());
 }
@@ -328,7 +331,8 @@ async fn a_channel_executes_methods_in_order() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (connection, _) = follower_channel(&cluster).await;
     let channel = connection.create_channel().await.unwrap();
-    let (exchange, nothing) = (ExchangeDeclareOptions::default(), FieldTable::default());
+    let exchange = ExchangeDeclareOptions::default();
+    let nothing = FieldTable::default();
     channel.exchange_declare("news".into(), ExchangeKind::Fanout, exchange, nothing.clone()).await.unwrap();
     declare(&channel, "all", &[]).await;
     let bind = async || {
@@ -339,7 +343,8 @@ async fn a_channel_executes_methods_in_order() {
     // it handles the next AMQP method.
     let publish_all = async || {
         for _ in 0..MESSAGES {
-            let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
+            let options = BasicPublishOptions::default();
+            let properties = BasicProperties::default();
             channel.basic_publish("news".into(), "".into(), options, &[b'x'; 1000], properties).await.unwrap();
         }
     };
@@ -382,7 +387,8 @@ async fn cc_and_bcc_route_once_per_queue() {
     channel.confirm_select(ConfirmSelectOptions::default()).await.unwrap();
     for queue in ["eu", "us", "audit"] {
         declare(&channel, queue, &[]).await;
-        let (exchange, options) = ("amq.direct".into(), QueueBindOptions::default());
+        let exchange = "amq.direct".into();
+        let options = QueueBindOptions::default();
         channel.queue_bind(queue.into(), exchange, queue.into(), options, FieldTable::default()).await.unwrap();
     }
     let keys = |keys: &[&str]| {

@@ -17,7 +17,8 @@ fn text(bytes: &[u8]) -> String {
 #[test]
 fn checking_a_configuration_shows_sources_and_writes_nothing() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, data) = (directory.path().join("dwell.toml"), directory.path().join("data"));
+    let file = directory.path().join("dwell.toml");
+    let data = directory.path().join("data");
     std::fs::write(&file, "snapshot_log_entries = 900\n").unwrap();
     let data_dir = ["--data-dir", data.to_str().unwrap()];
     let arguments = [&["--check-config", "--config", file.to_str().unwrap()][..], &data_dir[..]].concat();

@@ -113,7 +113,8 @@ async fn only_the_poison_message_is_dead_lettered() {
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let address = cluster.node(leader).unwrap().client_address();
     let attach = Attach { queue: QUEUE.into(), credit: 10, session_timeout_ms: 100, ..Default::default() };
-    let (mut deaths, mut done) = (0, 0);
+    let mut deaths = 0;
+    let mut done = 0;
     // The poison message is only requeued when the crashed consumer's session expires. By then, all other messages may
     // have been acknowledged, so check both conditions.
     while done < MESSAGES - 1 || deaths < ATTEMPTS_MAX {
@@ -148,7 +149,8 @@ async fn a_poison_message_exhausts_its_attempts_across_consumer_restarts() {
         cluster_with(QueueSettings::default().attempts_max(2).dead_letter_queue("letters"), 2).await;
     client.declare_queue("letters", QueueSettings::default()).await.unwrap();
     let address = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap().client_address();
-    let (consumer_id, session_timeout_ms) = ("worker-0".to_owned(), 3_600_000);
+    let consumer_id = "worker-0".to_owned();
+    let session_timeout_ms = 3_600_000;
     let attach = Attach { queue: QUEUE.into(), consumer_id, credit: 1, session_timeout_ms, ..Default::default() };
     let restarts = async {
         loop {

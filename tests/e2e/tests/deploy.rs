@@ -42,7 +42,8 @@ fn each_metric_is_used_by_an_alert_the_dashboard_or_a_runbook() {
 
 #[test]
 fn each_alert_has_a_runbook_and_positive_and_negative_tests() {
-    let (documented, tests) = (runbooks(), rules_tests());
+    let documented = runbooks();
+    let tests = rules_tests();
     let anchors: BTreeSet<String> = documented.lines().filter_map(files::anchor).collect();
     for alert in alerts(&rules()) {
         let runbook = &alert.runbook;

@@ -113,7 +113,8 @@ pub async fn check_page_on(cluster: &TestCluster, page: &str, variables: &[(&str
 
     for Example { line_number, command, expected } in examples {
         let output = run(cluster, directory.path(), &command, variables).await;
-        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         let must_fail = expected.lines().any(|line| line.starts_with("error:"));
         let (code, actual) = if must_fail { (1, format!("{stdout}{stderr}")) } else { (0, stdout.to_string()) };
         assert!(

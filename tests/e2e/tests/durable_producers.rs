@@ -24,7 +24,8 @@ async fn pipelined_requests_apply_once_and_in_order_through_a_failover() {
     let client = cluster.client();
     client.declare_queue("q", QueueSettings::default()).await.unwrap();
     let leader = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap();
-    let (target, later) = (Target::message_id("q", "a"), NewTime::delay(Duration::from_secs(3600)));
+    let target = Target::message_id("q", "a");
+    let later = NewTime::delay(Duration::from_secs(3600));
     let requests = [Publish(messages(1)), Reschedule(target.clone(), later), Recall(target)];
     let mut pipeline = client.pipeline();
     for (sequence, request) in (1..=90).zip(requests.into_iter().cycle()) {
@@ -47,7 +48,8 @@ async fn pipelined_requests_apply_once_and_in_order_through_a_failover() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_durable_producer_learns_whether_a_failed_request_used_its_number() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let (client, shell) = (cluster.client(), Shell { servers: cluster.client_addresses() });
+    let client = cluster.client();
+    let shell = Shell { servers: cluster.client_addresses() };
     let send = |sequence, request| client.send_sequenced(numbered(sequence), request);
     for command in ["queue declare q --messages-max 1 --overflow reject", "queue delete q --yes"] {
         shell.run_ok(command).await;

@@ -97,7 +97,8 @@ async fn delivery_guarantees_hold_for_load_sent_through_followers() {
     let only = |address: &String| {
         Client::connect_with([address.clone()], ClientOptions::default().follow_leader(false)).unwrap()
     };
-    let (first, second) = (only(&followers[0]), only(&followers[1]));
+    let first = only(&followers[0]);
+    let second = only(&followers[1]);
     let load = Load { messages: 1_000, rate: 1_000, delay_ms_max: 1_000, ..Load::default() };
     load.start_with(&first, &[&first, &second], &[&first, &second]).await.unwrap().finish().await.unwrap();
 }

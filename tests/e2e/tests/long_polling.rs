@@ -14,7 +14,8 @@ use futures::future::join_all;
 /// Starts a `Receive` call on the empty queue `q`, and waits until the call begins long polling. The server first tries
 /// twice to lease a message, so this function waits for two new log entries.
 async fn waiting_receive(cluster: &TestCluster, wait: Duration) -> tokio::task::JoinHandle<Result<usize, Error>> {
-    let (client, receiver) = (cluster.client(), cluster.client());
+    let client = cluster.client();
+    let receiver = cluster.client();
     let before = leader_status(&client).await.applied_index;
     let receiving = tokio::spawn(async move { Ok(receiver.receive("q", 1, wait).await?.len()) });
     until("the call waits", async || leader_status(&client).await.applied_index >= before + 2).await;
@@ -24,7 +25,8 @@ async fn waiting_receive(cluster: &TestCluster, wait: Duration) -> tokio::task::
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_receives_fail_when_their_queue_is_deleted() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let (client, wait) = (cluster.client(), Duration::from_secs(30));
+    let client = cluster.client();
+    let wait = Duration::from_secs(30);
     client.declare_queue("q", QueueSettings::default()).await.unwrap();
     let calls = [waiting_receive(&cluster, wait).await, waiting_receive(&cluster, wait).await];
     client.delete_queue("q", false, false).await.unwrap();

@@ -31,7 +31,8 @@ async fn metric(cluster: &TestCluster, node: u64, line: &str) -> Option<f64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_rotate_under_load_without_loss() {
     let directory = tempfile::tempdir().unwrap();
-    let (old, new) = (Authority::new().unwrap(), Authority::new().unwrap());
+    let old = Authority::new().unwrap();
+    let new = Authority::new().unwrap();
     let files = old.sign(&[&old], 2090, directory.path()).unwrap();
     let cluster = start(&files).await;
     let client_files = old.sign(&[&old, &new], 2090, &directory.path().join("client")).unwrap();
@@ -47,7 +48,9 @@ async fn certificates_rotate_under_load_without_loss() {
         tokio::time::timeout(DEADLINE, counted.wait_for(|confirmed| *confirmed >= enough)).await.unwrap().unwrap();
     };
     let publishing = tokio::spawn(async move {
-        let (mut confirmed, mut gap, mut last) = (0_u64, Duration::ZERO, Instant::now());
+        let mut confirmed = 0_u64;
+        let mut gap = Duration::ZERO;
+        let mut last = Instant::now();
         while !*stopped.borrow_and_update() {
             publisher.publish_one(PublishMessage::new("q", confirmed.to_string())).await.unwrap();
             confirmed += 1;
@@ -108,7 +111,8 @@ async fn wait_for_reload(cluster: &TestCluster, last_year: i32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn untrusted_certificates_are_refused_and_clients_cannot_act_as_peers() {
     let directory = tempfile::tempdir().unwrap();
-    let (ours, others) = (Authority::new().unwrap(), Authority::new().unwrap());
+    let ours = Authority::new().unwrap();
+    let others = Authority::new().unwrap();
     let files = ours.sign(&[&ours], 2090, directory.path()).unwrap();
     let cluster = start(&files).await;
     assert!(client(&cluster, &files).list_queues("").await.unwrap().is_empty());

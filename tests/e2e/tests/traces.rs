@@ -164,7 +164,8 @@ async fn untraced_messages_make_no_spans_and_shutdown_flushes_spans() {
 
 /// Returns the trace context of a publishing application with an active, sampled span.
 fn publisher() -> Context {
-    let (trace_id, span_id) = (TraceId::from_hex(TRACE_ID).unwrap(), SpanId::from_hex(SPAN_ID).unwrap());
+    let trace_id = TraceId::from_hex(TRACE_ID).unwrap();
+    let span_id = SpanId::from_hex(SPAN_ID).unwrap();
     let state: TraceState = "vendor=1".parse().unwrap();
     let span = SpanContext::new(trace_id, span_id, TraceFlags::SAMPLED, false, state);
     Context::new().with_remote_span_context(span)

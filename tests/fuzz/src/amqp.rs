@@ -42,7 +42,8 @@ pub fn target() -> Target {
 
 fn read(input: &[u8]) {
     let (mut connection, _) = Connection::new(Table::default(), "PLAIN", BODY_BYTES_MAX);
-    let (mut buffer, mut events) = (BytesMut::from(input), Vec::new());
+    let mut buffer = BytesMut::from(input);
+    let mut events = Vec::new();
     while let Ok(Some(frame)) = read_frame(&mut buffer, connection.terms().frame_bytes_max as usize) {
         connection.take(frame, &mut events);
         let is_known = events.iter().any(|event| matches!(event, Event::LogIn(_)));

@@ -14,10 +14,11 @@ const RESEED_INTERVAL: u32 = 32;
 
 /// Mutates the first `size` bytes of `data` and returns the new size, which is at most `max_size`.
 pub fn mutate(target: &Target, data: &mut [u8], size: usize, max_size: usize, seed: u32) -> usize {
-    let (kind, seed) = (seed % RESEED_INTERVAL, seed / RESEED_INTERVAL);
+    let kind = seed % RESEED_INTERVAL;
+    let seed = seed / RESEED_INTERVAL;
     let is_from_sample = kind == 0 || size == 0;
     let frame = match target.protobuf_offset {
-        Some(frame) if is_from_sample || kind % 2 == 0 => frame,
+        Some(frame) if is_from_sample || kind.is_multiple_of(2) => frame,
         None if is_from_sample => 0,
         _ => return libfuzzer_sys::fuzzer_mutate(data, size, max_size),
     };

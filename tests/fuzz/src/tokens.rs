@@ -64,7 +64,8 @@ fn read(input: &[u8]) {
     let (message, signature) = token.rsplit_once('.').unwrap();
     assert_eq!(signature, signature_of(message), "accepted a token that the issuer did not sign");
     let (header, claims) = message.split_once('.').unwrap();
-    let (header, claims): (Header, Claims) = (decoded(header), decoded(claims));
+    let header: Header = decoded(header);
+    let claims: Claims = decoded(claims);
     let Header { alg, kid, crit } = &header;
     assert!(alg == "EdDSA" && (kid.is_null() || kid == "1") && crit.is_null(), "{header:?}");
     let Claims { iss, aud, sub, exp, nbf } = &claims;

@@ -64,7 +64,8 @@ async fn accept(
     uploaded_bytes: Arc<AtomicU64>,
 ) {
     while let Ok((client, _)) = listener.accept().await {
-        let (mut reachable, uploaded_bytes) = (reachable.clone(), uploaded_bytes.clone());
+        let mut reachable = reachable.clone();
+        let uploaded_bytes = uploaded_bytes.clone();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -79,7 +80,8 @@ async fn forward(mut client: TcpStream, server: SocketAddr, uploaded_bytes: &Ato
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let upload = async {
         let mut buffer = vec![0; 64 * 1024];
         while let length @ 1.. = from_client.read(&mut buffer).await? {

@@ -57,7 +57,8 @@ impl S3Server {
         let http = http_client()?;
         let directory = TempDir::with_prefix("dwell-s3-")?;
         let log = directory.path().join("server.log");
-        let (ports, grpc_ports) = (free_ports(SERVICES.len())?, free_ports(SERVICES.len())?);
+        let ports = free_ports(SERVICES.len())?;
+        let grpc_ports = free_ports(SERVICES.len())?;
         let mut command = Command::new("weed");
         command.args(ARGUMENTS.split(' ')).envs(CREDENTIALS).current_dir(directory.path());
         for ((service, port), grpc_port) in SERVICES.iter().zip(&ports).zip(&grpc_ports) {
@@ -66,7 +67,9 @@ impl S3Server {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
         let process =
             command.spawn().context("cannot run `weed`; install it with `tools/setup s3` and put it on PATH")?;
-        let (s3, master, filer) = (ports[0], ports[1], ports[2]);
+        let s3 = ports[0];
+        let master = ports[1];
+        let filer = ports[2];
         let mut server = S3Server {
             process,
             http,

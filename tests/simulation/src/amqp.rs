@@ -57,7 +57,8 @@ impl Opened {
         use connection::AMQPMethod::{Open, StartOk, TuneOk};
         let method = |method| AMQPFrame::Method(0, AMQPClass::Connection(method));
         self.request(AMQPFrame::ProtocolHeader(ProtocolVersion::amqp_0_9_1())).await?;
-        let (mechanism, response) = ("PLAIN".into(), "\0guest\0guest".into());
+        let mechanism = "PLAIN".into();
+        let response = "\0guest\0guest".into();
         self.request(method(StartOk(connection::StartOk { mechanism, response, ..Default::default() }))).await?;
         let tune = connection::TuneOk { channel_max: CHANNEL, frame_max: 1 << 16, heartbeat: HEARTBEAT_S };
         self.send([method(TuneOk(tune))]).await?;

@@ -113,7 +113,8 @@ async fn leave_the_minority(client: &Client, mut members: Vec<u64>) -> anyhow::R
     // Use separate clients, so that the consumer and the publisher must each discover the new leader. A shared client
     // would cache the leader's address for both.
     let of_minority = || connect(&minority[minority.len() - 1..], options_of(client));
-    let (consuming, publishing) = (of_minority()?, of_minority()?);
+    let consuming = of_minority()?;
+    let publishing = of_minority()?;
     let mut consumer = consuming.consume(QUEUE, ConsumeOptions::default().worker("test")).await?;
     publishing.leader_status().await?;
     for one in minority {

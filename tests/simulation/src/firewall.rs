@@ -82,7 +82,8 @@ struct Filtered {
 
 impl Transport for Filtered {
     fn connect(&self, authority: String) -> BoxFuture<'static, io::Result<Connection>> {
-        let (firewall, from) = (self.firewall.clone(), self.from);
+        let firewall = self.firewall.clone();
+        let from = self.from;
         Box::pin(async move {
             let host = authority.split(':').next().unwrap_or_default();
             let to = host.rsplit('-').next().and_then(|id| id.parse().ok()).ok_or(ErrorKind::InvalidInput)?;

@@ -270,7 +270,8 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         let copied = match () {
             () if source.is_dir() => copy_tree(&source, &target),
             () if source.extension().is_some_and(|kind| kind == "sst" || kind == "blob") => {

@@ -221,7 +221,8 @@ impl Trial {
         });
 
         let parts = if epilogue == Some(Epilogue::EveryLink) { 4 } else { self.scenarios.len().max(1) };
-        let (mut begin, end) = (None, END * parts as u32);
+        let mut begin = None;
+        let end = END * parts as u32;
         while !world.step()? {
             let now = world.elapsed();
             elapsed_us.store(now.as_micros() as u64, Ordering::Relaxed);

@@ -78,7 +78,8 @@ impl World<'_> {
             .enable_random_order()
             .build();
         let disks_seed = random.random();
-        let (mut nodes, firewall) = (BTreeMap::new(), Firewall::default());
+        let mut nodes = BTreeMap::new();
+        let firewall = Firewall::default();
         for id in 1..=count + spare {
             let node = SimulatedNode::new(id, count, directory, disks_seed, firewall.clone());
             nodes.insert(id, node.clone());

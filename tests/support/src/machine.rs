@@ -18,7 +18,8 @@ pub fn entry_bound() -> Bound {
 
 /// Returns an unfiltered request for one page of messages.
 pub fn page(queue: &str, state: MessageState, cursor: &Bytes, limit: usize) -> Browse {
-    let (queue, cursor) = (queue.to_owned(), cursor.clone());
+    let queue = queue.to_owned();
+    let cursor = cursor.clone();
     Browse { queue, state, filter: Filter::default(), cursor, limit, with_bodies: limit > 1 }
 }
 

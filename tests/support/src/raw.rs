@@ -85,7 +85,8 @@ impl RawClient {
         // cancels.
         let endpoint = endpoint.http2_max_local_error_reset_streams(None);
         let connection = Connection::default();
-        let (opening, to) = (connection.clone(), address.to_owned());
+        let opening = connection.clone();
+        let to = address.to_owned();
         let connector = tower::service_fn(move |_: http::Uri| opening.clone().open(to.clone()));
         let channel = endpoint.connect_with_connector(connector).await.with_context(|| address.to_owned())?;
         Ok(Self {

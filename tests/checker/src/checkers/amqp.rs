@@ -69,11 +69,13 @@ fn read<'f, 'h>(facts: &'f Facts<'h>) -> (Messages<'f, 'h>, Vec<Violation>) {
     let calls = || {
         facts.calls.iter().filter_map(|call| if let Call::Amqp(asked) = call.call { Some((call, asked)) } else { None })
     };
-    let (mut messages, mut invented) = (Messages::new(), Vec::new());
+    let mut messages = Messages::new();
+    let mut invented = Vec::new();
     for (publish, asked) in calls() {
         let &AmqpCall::Publish { connection, mode, messages: ref published } = asked else { continue };
         for &(number, route) in published {
-            let (arrivals, verdicts) = (Vec::new(), Vec::new());
+            let arrivals = Vec::new();
+            let verdicts = Vec::new();
             messages
                 .insert(number, Message { number, route, mode, connection, publish, arrivals, verdicts, recall: None });
         }
@@ -130,7 +132,8 @@ impl<'f, 'h> Message<'f, 'h> {
     }
 
     fn early(&self, facts: &Facts<'_>) -> Option<String> {
-        let (arrived_ns, delay_ms) = (self.arrivals.first()?.call.ended_ns, self.route.delay_ms());
+        let arrived_ns = self.arrivals.first()?.call.ended_ns;
+        let delay_ms = self.route.delay_ms();
         let least_ms = delay_ms.saturating_sub(facts.clocks.shortening_ms(delay_ms, arrived_ns));
         let due_ns = self.publish.invoked_ns + least_ms * NANOSECONDS;
         (arrived_ns < due_ns)

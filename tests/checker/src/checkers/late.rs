@@ -101,7 +101,8 @@ fn backlogs_ns<'h>(facts: &Facts<'h>, healed_ns: u64) -> BTreeMap<&'h str, u64> 
         }
     }
     let backlog = |seconds: BTreeMap<u64, u64>| {
-        let (all, best) = (seconds.values().sum::<u64>(), seconds.values().max().copied().unwrap_or(1));
+        let all = seconds.values().sum::<u64>();
+        let best = seconds.values().max().copied().unwrap_or(1);
         2 * all * SECOND_NS / best.max(1)
     };
     by_second.into_iter().map(|(queue, seconds)| (queue, backlog(seconds))).collect()

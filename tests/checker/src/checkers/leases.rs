@@ -81,7 +81,8 @@ fn overlap(
     first: &LeaseFacts<'_>,
     second: &LeaseFacts<'_>,
 ) -> Option<String> {
-    let (before, after) = (first.delivered.delivery_count, second.delivered.delivery_count);
+    let before = first.delivered.delivery_count;
+    let after = second.delivered.delivery_count;
     if before == after {
         return Some(format!("both leases have delivery count {before}"));
     }

@@ -139,7 +139,8 @@ fn sweep<'f, 'h>(
         waiting.iter().enumerate().map(|(at, turn)| (turn.lease.leased_at_ms, at)).collect();
     going.sort_unstable();
     leased.sort_by_key(|turn| turn.lease.leased_at_ms);
-    let (mut coming, mut going) = (coming.into_iter().peekable(), going.into_iter().peekable());
+    let mut coming = coming.into_iter().peekable();
+    let mut going = going.into_iter().peekable();
     let mut ready: BTreeSet<(Position, usize)> = BTreeSet::new();
     for turn in leased {
         let now_ms = turn.lease.leased_at_ms;

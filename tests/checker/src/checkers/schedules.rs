@@ -29,7 +29,8 @@ pub(super) fn check(history: &History, facts: &Facts<'_>) -> Vec<Violation> {
             fired.entry(message).or_default().entry(due_ms).or_default().insert(*sequence);
         }
     }
-    let (mut violations, watermarks) = (Vec::new(), watermarks_ms(history, facts));
+    let mut violations = Vec::new();
+    let watermarks = watermarks_ms(history, facts);
     for (schedule, counted) in &facts.schedules {
         let empty = BTreeMap::new();
         let fired = fired.get(&schedule.message).unwrap_or(&empty);
@@ -46,7 +47,8 @@ pub(super) fn check(history: &History, facts: &Facts<'_>) -> Vec<Violation> {
 
 /// Returns the periods of cluster time in which a watermark may have stopped schedules, although other timers fired.
 fn watermarks_ms(history: &History, facts: &Facts<'_>) -> Vec<RangeInclusive<i64>> {
-    let (mut periods, mut reached_ms) = (Vec::new(), None);
+    let mut periods = Vec::new();
+    let mut reached_ms = None;
     for event in &history.events {
         match event.value {
             Value::ClusterEvent(ClusterEvent::Watermark { is_reached: true }) => {

@@ -64,7 +64,8 @@ fn arrivals<'f, 'h>(facts: &'f Facts<'h>) -> Vec<(&'h str, Arrival<'f, 'h>)> {
 
 /// Returns the period of each fault that has ended.
 fn faults_ns(history: &History) -> Vec<Range<u64>> {
-    let (mut started, mut faults) = (BTreeMap::new(), Vec::new());
+    let mut started = BTreeMap::new();
+    let mut faults = Vec::new();
     for event in &history.events {
         match &event.value {
             Value::ClusterEvent(ClusterEvent::StartFault { fault, .. }) => {
@@ -105,7 +106,8 @@ fn wrong_due_time(
 ) -> Option<String> {
     let earliest_ms = due_ms(publication, milliseconds(sent_ns) - CLUSTER_TIME_LAG_MS);
     let latest_ms = copy.confirmed_ns.map_or(i64::MAX, |at_ns| due_ms(publication, milliseconds(at_ns) + 1));
-    let (requested, due_at_ms) = (earliest_ms..=latest_ms, arrival.delivered.due_at_ms);
+    let requested = earliest_ms..=latest_ms;
+    let due_at_ms = arrival.delivered.due_at_ms;
     (!requested.contains(&due_at_ms)).then(|| format!("its due time is {due_at_ms} ms, not in {requested:?}"))
 }
 

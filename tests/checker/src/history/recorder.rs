@@ -50,7 +50,8 @@ impl Recorder {
 
     /// Records the start of a call. Must be called before the request is sent.
     pub fn invoke(&self, process: u32, call: Call) -> Invocation {
-        let (process, function) = (Process::Client(process), call.function());
+        let process = Process::Client(process);
+        let function = call.function();
         let index = self.push(process, Kind::Invoke, function, Value::Call(call));
         Invocation { index, process, function }
     }

@@ -44,7 +44,8 @@ impl Production {
             }
             let publication = self.publication(&mut actor);
             let branch = actor.branch();
-            let (publisher, confirms) = (publisher.clone(), confirms.clone());
+            let publisher = publisher.clone();
+            let confirms = confirms.clone();
             publishing.spawn(async move {
                 let message = publication.message;
                 let stored = branch.publish(&publisher, None, vec![publication], MAX_WAIT).await;

@@ -123,7 +123,8 @@ async fn a_stalled_client_does_not_block_shutdown() {
     // Use far more data than the socket buffers can hold.
     const MESSAGES: u32 = 48;
     let cluster = TestCluster::start(&[LONG_SHUTDOWN_TIMEOUT]).await.unwrap();
-    let (node, (_connection, other)) = (cluster.node(1).unwrap(), channel_of(cluster.node(2).unwrap()).await);
+    let node = cluster.node(1).unwrap();
+    let (_connection, other) = channel_of(cluster.node(2).unwrap()).await;
     declare(&other, "large", &[]).await;
     for _ in 0..MESSAGES {
         assert!(publish(&other, "large", &"x".repeat(1 << 20), BasicProperties::default()).await);

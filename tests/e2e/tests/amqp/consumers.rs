@@ -58,7 +58,8 @@ fn no_ack() -> BasicConsumeOptions {
 async fn a_large_unacknowledged_backlog_survives_failover() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (connection, _) = follower_channel(&cluster).await;
-    let (channel, consuming) = (connection.create_channel().await.unwrap(), connection.create_channel().await.unwrap());
+    let channel = connection.create_channel().await.unwrap();
+    let consuming = connection.create_channel().await.unwrap();
     declare(&channel, "jobs", &[]).await;
     fill(&channel, "jobs", 21_000).await;
     let mut consumer = consume(&consuming, "jobs", Default::default()).await;
@@ -140,7 +141,8 @@ async fn a_publish_error_precedes_the_reply_to_a_later_method() {
 async fn a_consumer_timeout_closes_the_channel() {
     let (_cluster, connection, channel) = start().await;
     let timeout = [("x-consumer-timeout", AMQPValue::LongInt(100))];
-    let (set, unset) = (&timeout[..], &timeout[..0]);
+    let set = &timeout[..];
+    let unset = &timeout[..0];
     for (queue, of_queue, of_consumer) in [("a", set, unset), ("b", unset, set)] {
         declare(&channel, queue, of_queue).await;
         let worker = connection.create_channel().await.unwrap();
@@ -207,7 +209,8 @@ async fn a_waiting_consumer_receives_a_burst_that_the_queue_could_not_hold() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_that_share_a_stream_are_listed_with_their_own_tags_and_addresses() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let ((_first, one), (_second, other)) = (follower_channel(&cluster).await, follower_channel(&cluster).await);
+    let (_first, one) = follower_channel(&cluster).await;
+    let (_second, other) = follower_channel(&cluster).await;
     declare(&one, "jobs", &[]).await;
     let consumers = [consume(&one, "jobs", no_ack()).await, consume(&other, "jobs", no_ack()).await];
 

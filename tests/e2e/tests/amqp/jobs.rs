@@ -87,7 +87,8 @@ async fn a_snoozing_consumer_uses_an_attempt_only_when_it_rejects() {
     declare(&channel, "failed", &[]).await;
     declare_dead_lettering(&channel, "jobs", "failed", &[("x-delivery-limit", AMQPValue::LongInt(0))]).await;
     assert!(publish(&channel, "jobs", "work", job("a", &[])).await);
-    let (options, arguments) = (BasicConsumeOptions::default(), table(&[("x-dwell-snooze", HOUR)]));
+    let options = BasicConsumeOptions::default();
+    let arguments = table(&[("x-dwell-snooze", HOUR)]);
     let mut consumer = channel.basic_consume("jobs".into(), "".into(), options, arguments).await.unwrap();
     for _ in 0..2 {
         next(&mut consumer).await.nack(BasicNackOptions { multiple: false, requeue: true }).await.unwrap();

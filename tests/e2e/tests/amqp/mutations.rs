@@ -89,8 +89,8 @@ async fn a_request_finds_messages_in_a_delayed_exchange_and_replies_to_a_queue()
     let (_cluster, _connection, channel) = start().await;
     declare(&channel, "jobs", &[]).await;
     declare(&channel, "replies", &[]).await;
-    let (kind, arguments) =
-        (ExchangeKind::Custom("x-delayed-message".into()), table(&[("x-delayed-type", text("direct"))]));
+    let kind = ExchangeKind::Custom("x-delayed-message".into());
+    let arguments = table(&[("x-delayed-type", text("direct"))]);
     channel.exchange_declare("later".into(), kind, ExchangeDeclareOptions::default(), arguments).await.unwrap();
     bind(&channel, "jobs", "later", "jobs", &[]).await;
     for (name, customer) in [("a", 7), ("b", 7), ("c", 8)] {

@@ -138,8 +138,8 @@ async fn direct_replies_need_only_the_default_exchange_and_are_private() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_passive_declaration_needs_no_read_permission_and_commits_a_renewal() {
     let fixture = Fixture::start("default").await;
-    let (owner, writer) =
-        (fixture.user("owner", [".*"; 3]).await, fixture.user("writer", ["", "wait|missing|private", ""]).await);
+    let owner = fixture.user("owner", [".*"; 3]).await;
+    let writer = fixture.user("writer", ["", "wait|missing|private", ""]).await;
     declare(&owner.channel, "wait", &[("x-expires", AMQPValue::LongInt(3_600_000))]).await;
     let exclusive = QueueDeclareOptions { exclusive: true, ..QueueDeclareOptions::default() };
     owner.channel.queue_declare("private".into(), exclusive, table(&[])).await.unwrap();
@@ -189,7 +189,8 @@ async fn a_viewer_sees_counts_and_changes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lookup_without_a_permission_does_not_reveal_whether_the_name_exists() {
     let fixture = Fixture::start("default").await;
-    let (owner, limited) = (fixture.user("owner", [".*"; 3]).await, fixture.user("limited", ["own"; 3]).await);
+    let owner = fixture.user("owner", [".*"; 3]).await;
+    let limited = fixture.user("limited", ["own"; 3]).await;
     declare(&owner.channel, "secret", &[]).await;
     owner.client.declare_exchange("secret", ExchangeSettings::fanout()).await.unwrap();
     let passive = ExchangeDeclareOptions { passive: true, ..ExchangeDeclareOptions::default() };
@@ -210,7 +211,8 @@ async fn a_lookup_without_a_permission_does_not_reveal_whether_the_name_exists()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn setting_a_dead_letter_target_needs_write_permission_but_redeclaring_does_not() {
     let fixture = Fixture::start("default").await;
-    let (owner, worker) = (fixture.user("owner", [".*"; 3]).await, fixture.user("worker", ["work.*"; 3]).await);
+    let owner = fixture.user("owner", [".*"; 3]).await;
+    let worker = fixture.user("worker", ["work.*"; 3]).await;
     for user in [&owner, &worker] {
         declare(&user.channel, "work", &[("x-dead-letter-exchange", text("dead"))]).await;
     }

@@ -71,7 +71,8 @@ async fn inequivalent_and_internal_errors_match_rabbitmq() {
     };
     exchange(true).await.unwrap();
     assert_refused(exchange(false).await, "inequivalent arg 'internal' for exchange 'inner'");
-    let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
+    let options = BasicPublishOptions::default();
+    let properties = BasicProperties::default();
     let confirm = channel.basic_publish("inner".into(), "".into(), options, b"", properties).await.unwrap();
     assert_refused(confirm.await, "cannot publish to internal exchange 'inner'");
 }
@@ -115,7 +116,8 @@ async fn a_cancelled_consumer_yields_and_can_ack_after_failover() {
     let (_connection, channel) = follower_channel(&cluster).await;
     declare(&channel, "single", &[("x-single-active-consumer", AMQPValue::Boolean(true))]).await;
     declare(&channel, "exclusive", &[]).await;
-    let (mut held, mut staying) = (Vec::new(), Vec::new());
+    let mut held = Vec::new();
+    let mut staying = Vec::new();
     for queue in ["single", "exclusive"] {
         let options = BasicConsumeOptions { exclusive: queue == "exclusive", ..BasicConsumeOptions::default() };
         let mut first = consume(&channel, queue, options).await;
@@ -205,7 +207,8 @@ async fn an_expired_gateway_leaves_a_recreated_queue_alone() {
         assert!(next.is_none(), "the consumer should be cancelled: {next:?}");
     }
     declare_exclusive(&channel, "unrelated").await.unwrap();
-    let (again, name) = (async || owner.create_channel().await.unwrap(), || ShortString::from("kept"));
+    let again = async || owner.create_channel().await.unwrap();
+    let name = || ShortString::from("kept");
     channel.queue_delete(name(), Default::default()).await.unwrap();
     assert_refused(again().await.basic_consume(name(), "".into(), options, table(&[])).await, "NOT_FOUND");
     assert_refused(again().await.basic_get(name(), Default::default()).await, "NOT_FOUND");
@@ -223,7 +226,8 @@ async fn an_expired_gateway_leaves_a_recreated_queue_alone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_pinned_calls_leave_a_recreated_queue_alone() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let ((_connection, channel), client) = (channel_of(&cluster.nodes()[0]).await, cluster.client());
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    let client = cluster.client();
     declare(&channel, "q", &[]).await;
     let old = client.describe_queue("q").await.unwrap();
     let late = client.pinned_to_queue(old.id);
@@ -326,7 +330,8 @@ async fn a_consistent_hash_exchange_sends_equal_properties_to_one_queue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_arguments_identify_a_binding_but_only_headers_exchanges_validate_them() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let ((_connection, channel), client) = (channel_of(&cluster.nodes()[0]).await, cluster.client());
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    let client = cluster.client();
     let arguments = |number| [("x-match", AMQPValue::LongInt(number))];
     declare(&channel, "q", &[]).await;
     for number in [1, 2, 3, 3] {

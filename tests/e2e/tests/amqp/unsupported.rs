@@ -29,7 +29,8 @@ async fn plugin_features_are_refused_with_a_remedy() {
     let error = channel.queue_declare("unique".into(), QueueDeclareOptions::durable(), arguments).await.unwrap_err();
     assert!(error.to_string().contains("x-dwell-on-conflict"), "{error}");
 
-    let (channel, kind) = (connection.create_channel().await.unwrap(), ExchangeKind::Custom("x-jms-topic".into()));
+    let channel = connection.create_channel().await.unwrap();
+    let kind = ExchangeKind::Custom("x-jms-topic".into());
     let error = channel.exchange_declare("jms".into(), kind, Default::default(), table(&[])).await.unwrap_err();
     assert!(error.to_string().contains("selectors"), "{error}");
 }

@@ -31,7 +31,8 @@ fn assert_refused<T>(outcome: lapin::Result<T>, reason: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vhost_is_isolated_and_reachable_on_every_node_until_deleted() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (client, nodes) = (cluster.client(), cluster.nodes());
+    let client = cluster.client();
+    let nodes = cluster.nodes();
     // Use a single replica, so that two of the three AMQP gateways run on nodes that do not host the namespace.
     client.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
     assert_refused(open(&nodes[0], GUEST, "mail").await, "NOT_ALLOWED - vhost mail not found");
@@ -79,7 +80,8 @@ async fn vhosts_enforce_permissions_and_connection_limits() {
     };
     admin.with_namespace("shop").add_user("ada", Some("herpassword".into()), false, permission, None).await.unwrap();
 
-    let (node, ada) = (&cluster.nodes()[0], "ada:herpassword");
+    let node = &cluster.nodes()[0];
+    let ada = "ada:herpassword";
     assert_refused(open(node, ada, "mail").await, "NOT_ALLOWED - access to vhost 'mail' refused for user 'ada'");
     let (first, channel) = open(node, ada, "shop").await.unwrap();
     declare(&channel, "orders", &[]).await;

@@ -62,7 +62,8 @@ async fn scrape() -> Exported {
 /// Returns the metrics of an outbox relay that cannot reach its database, which is when the alerts need them most.
 async fn scrape_relay() -> String {
     let ports = free_ports(2).unwrap();
-    let (metrics, closed) = (format!("127.0.0.1:{}", ports[0]), format!("127.0.0.1:{}", ports[1]));
+    let metrics = format!("127.0.0.1:{}", ports[0]);
+    let closed = format!("127.0.0.1:{}", ports[1]);
     let _relay = tokio::process::Command::from(dwell_command().unwrap())
         .arg("outbox")
         .arg(format!("--server={closed}"))

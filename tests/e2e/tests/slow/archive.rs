@@ -95,7 +95,9 @@ pub async fn ranges(archive: &Path) -> usize {
 
 /// Waits until a namespace's archive reaches the present, and returns the number of its restorable ranges.
 async fn ranges_of(archive: &Path, name: &str) -> usize {
-    let (location, now_ms, mut count) = (archive.to_str().unwrap().parse().unwrap(), now_ms(), 0);
+    let location = archive.to_str().unwrap().parse().unwrap();
+    let now_ms = now_ms();
+    let mut count = 0;
     until("the archive reaches the present", async || {
         let Ok(repository) = Repository::open(&location, None).await else { return false };
         let namespaces = repository.archive_ranges().await.unwrap_or_default();

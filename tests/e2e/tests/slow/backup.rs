@@ -127,9 +127,12 @@ struct Load {
 
 impl Load {
     fn start(client: &Client) -> Load {
-        let (batches, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
+        let batches = Arc::new(Mutex::new(Vec::new()));
+        let stop = Arc::new(AtomicBool::new(false));
         let tasks = (0..PRODUCERS).map(|producer| {
-            let (client, batches, stop) = (client.clone(), batches.clone(), stop.clone());
+            let client = client.clone();
+            let batches = batches.clone();
+            let stop = stop.clone();
             tokio::spawn(async move {
                 let firsts = (producer * BATCH..).step_by((PRODUCERS * BATCH) as usize);
                 for first in firsts.take_while(|_| !stop.load(Ordering::Relaxed)) {
@@ -235,7 +238,9 @@ impl Fresh {
         arguments.push(node.to_string());
         arguments.extend(flags.iter().copied().map(str::to_owned));
         for member in self.cluster.nodes() {
-            let (id, peer, client) = (member.id(), member.peer_address(), member.client_address());
+            let id = member.id();
+            let peer = member.peer_address();
+            let client = member.client_address();
             arguments.extend(["--member".to_owned(), format!("{id}={peer},{client}")]);
         }
         backup_with(self.environment, &arguments).await
@@ -460,7 +465,8 @@ async fn small_backup(to: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_one_namespace_is_retried() {
-    let (cluster, directory) = (TestCluster::start_nodes(1, &[]).await.unwrap(), TempDir::new().unwrap());
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let directory = TempDir::new().unwrap();
     cluster.kill_all().await.unwrap();
     let mut command = tokio::process::Command::from(dwell_command().unwrap());
     command.args(["backup", "create", "--namespace", "default", "--timeout", "2s", "--to"]).arg(directory.path());
@@ -544,7 +550,8 @@ async fn a_client_outlives_two_restores_and_its_old_ids_match_nothing_new() {
         lease.ack().await.unwrap();
     }
 
-    let (shop, mut handles) = (client.with_namespace("shop"), Vec::new());
+    let shop = client.with_namespace("shop");
+    let mut handles = Vec::new();
     for _ in 0..2 {
         client.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
         shop.declare_queue(KEPT, QueueSettings::default()).await.unwrap();
@@ -660,8 +667,10 @@ async fn a_single_node_is_restored_with_the_addresses_from_its_flags() {
     backup(&["create", "--to", to, "--server", &cluster.client_addresses()[0]]).await.unwrap();
 
     let fresh = Fresh::new(1);
-    let (node, data) = (fresh.cluster.node(1).unwrap(), fresh.data(1).display().to_string());
-    let (peer, client) = (node.peer_address().to_string(), node.client_address().to_string());
+    let node = fresh.cluster.node(1).unwrap();
+    let data = fresh.data(1).display().to_string();
+    let peer = node.peer_address().to_string();
+    let client = node.client_address().to_string();
     backup(&["restore", to, "--data-dir", &data, "--peer-address", &peer, "--client-address", &client]).await.unwrap();
 
     let members = leader_status(&fresh.start_and_resume().await).await.members;

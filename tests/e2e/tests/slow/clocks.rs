@@ -107,7 +107,8 @@ async fn delays(client: &Client, count: usize, due: impl Fn(PublishMessage) -> P
 /// Runs `work` while sending undelayed control messages one at a time. Returns the result of `work` and the highest
 /// latency of any control message.
 async fn with_control_messages<T>(client: &Client, work: impl Future<Output = T>) -> (T, Duration) {
-    let (slowest, sent) = (Mutex::new(Duration::ZERO), Mutex::new(Instant::now()));
+    let slowest = Mutex::new(Duration::ZERO);
+    let sent = Mutex::new(Instant::now());
     let sending = async {
         loop {
             *sent.lock() = Instant::now();

@@ -287,7 +287,8 @@ async fn a_single_node_refuses_to_start_with_corrupt_files() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_state_but_no_votes_refuses_to_start() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    let client = cluster.client();
+    let node = cluster.node(1).unwrap();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     client.create_snapshot(&node.client_address()).await.unwrap();
     node.stop().await.unwrap();

@@ -154,7 +154,8 @@ async fn wait_until_writable(client: &Client) {
 #[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn low_disk_space_rejects_only_publishes() {
     let cluster = Cluster::start(WATERMARK_BYTES).await;
-    let (client, leader) = (cluster.client(), cluster.leader().await);
+    let client = cluster.client();
+    let leader = cluster.leader().await;
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     let kept = client.publish_one(PublishMessage::new("held", "recall me")).await.unwrap();
     client.publish_one(PublishMessage::new("held", "consume me")).await.unwrap();
@@ -189,7 +190,8 @@ async fn low_disk_space_rejects_only_publishes() {
 #[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn one_node_that_is_low_on_disk_space_does_not_stop_the_majority() {
     let cluster = Cluster::start(WATERMARK_BYTES).await;
-    let (client, low) = (cluster.client(), cluster.leader().await);
+    let client = cluster.client();
+    let low = cluster.leader().await;
     cluster.fill([low], WATERMARK_BYTES / 4 * 3).await;
     until("another node leads", async || cluster.leader().await != low).await;
     // Publish more than the low node can store.
@@ -214,7 +216,8 @@ async fn a_delayed_backlog_stops_at_the_watermark_and_can_be_deleted() {
     const DAY_MS: i64 = 24 * 60 * 60 * 1000;
     let cluster =
         Cluster::start_on(1, SMALL_DISK_BYTES, WATERMARK_BYTES / 2, &[("DWELL_STATE_MEMORY_BYTES", "33554432")]).await;
-    let (client, publisher) = (cluster.client(), hasty(&cluster));
+    let client = cluster.client();
+    let publisher = hasty(&cluster);
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     // Small messages are sorted by due time, so compaction rewrites all of them.
     let message = |number: i64| random_message("held", 3500).delay_ms(DAY_MS + number * 7919 % 1000 * DAY_MS / 100);
@@ -269,7 +272,8 @@ async fn schedules_stop_at_a_quota_and_at_the_watermark() {
 #[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn low_disk_space_blocks_an_amqp_publisher_without_losing_messages() {
     let cluster = Cluster::start(WATERMARK_BYTES).await;
-    let (client, leader) = (cluster.client(), cluster.leader().await);
+    let client = cluster.client();
+    let leader = cluster.leader().await;
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     let (connection, channel) = amqp::channel_of(cluster.node(leader % 3 + 1)).await;
     cluster.fill([leader % 3 + 1, leader], WATERMARK_BYTES / 4 * 3).await;
@@ -288,7 +292,8 @@ async fn low_disk_space_blocks_an_amqp_publisher_without_losing_messages() {
 #[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn shutdown_requeues_the_deliveries_of_a_blocked_publisher() {
     let cluster = Cluster::start(WATERMARK_BYTES).await;
-    let (client, leader) = (cluster.client(), cluster.leader().await);
+    let client = cluster.client();
+    let leader = cluster.leader().await;
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     client.publish_one(PublishMessage::new("held", "taken")).await.unwrap();
     let node = cluster.node(leader % 3 + 1);
@@ -406,7 +411,8 @@ async fn publish_backlog(client: &Client) -> u64 {
 #[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn a_snapshot_that_does_not_fit_is_built_when_space_is_freed() {
     let cluster = Cluster::start(0).await;
-    let (client, node) = (cluster.client(), cluster.node(cluster.leader().await));
+    let client = cluster.client();
+    let node = cluster.node(cluster.leader().await);
     let index = publish_backlog(&client).await;
     cluster.disk(node.id()).leave_free(6 << 20).unwrap();
     let refused = client.create_snapshot(&node.client_address()).await.unwrap_err();
@@ -420,7 +426,8 @@ async fn a_snapshot_that_does_not_fit_is_built_when_space_is_freed() {
 #[ignore = "needs root and loop devices: `make test-cluster` as root"]
 async fn a_snapshot_that_does_not_fit_is_received_when_space_is_freed() {
     let cluster = Cluster::start_on(3, DISK_BYTES, 0, &[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await;
-    let (client, leader) = (cluster.client(), cluster.node(cluster.leader().await));
+    let client = cluster.client();
+    let leader = cluster.node(cluster.leader().await);
     let follower = cluster.node(leader.id() % 3 + 1);
     follower.stop().await.unwrap();
     let index = publish_backlog(&client).await;

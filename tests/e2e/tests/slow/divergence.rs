@@ -30,7 +30,8 @@ async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
         until("node 1 is the leader", async || client.transfer_leader(Some(1)).await.is_ok()).await;
         until("the replicas are equal", async || client.digest().await.is_ok_and(|it| it.is_equal())).await;
     }
-    let (data, copy) = (rolled_back.data_directory(), rolled_back.data_directory().with_extension("copy"));
+    let data = rolled_back.data_directory();
+    let copy = rolled_back.data_directory().with_extension("copy");
     rolled_back.stop().await.unwrap();
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
     rolled_back.start().unwrap();
@@ -72,7 +73,8 @@ async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
 
     if namespace == "default" {
         let local = Client::connect_with([diverged.client_address()], patient().follow_leader(false)).unwrap();
-        let (local, reads) = (local.with_consistency(Consistency::Stale), IncompleteReads::default());
+        let local = local.with_consistency(Consistency::Stale);
+        let reads = IncompleteReads::default();
         assert!(local.allow_incomplete(&reads).queue_counts(LOST).await.unwrap().ready > 0);
         assert!(reads.reason().unwrap().contains("diverged"));
         // Changes to users no longer reach the diverged node, so it gives up the leadership of `shop`.

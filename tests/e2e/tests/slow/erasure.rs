@@ -34,7 +34,8 @@ async fn the_command_erases_every_replica_and_a_missing_node_follows_on_its_retu
     let shell = Shell { servers: cluster.client_addresses() };
     cluster.client().create_namespace("shop", NamespaceSettings::default().replicas(3)).await.unwrap();
     let clients = ["default", "shop"].map(|name| cluster.client().with_namespace(name));
-    let (mut kept, mut recalled) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut recalled = Vec::new();
     for client in &clients {
         kept.extend(publish(client, "mail", "kept").await);
         recalled.extend(publish(client, "mail", "recalled").await);
@@ -60,7 +61,8 @@ async fn the_command_erases_every_replica_and_a_missing_node_follows_on_its_retu
 #[tokio::test]
 async fn a_node_erases_without_a_command() {
     let cluster = TestCluster::start_nodes(1, &[("DWELL_ERASURE_INTERVAL_MS", "2000")]).await.unwrap();
-    let (client, node) = (cluster.client().with_namespace("default"), cluster.node(1).unwrap());
+    let client = cluster.client().with_namespace("default");
+    let node = cluster.node(1).unwrap();
     let recalled = publish(&client, "mail", "recalled").await;
     until("the bodies are stored", async || found(node, &recalled) == 2).await;
     client.recall(Target::message_id("mail", "recalled")).await.unwrap();

@@ -54,7 +54,8 @@ async fn a_namespace_with_two_live_voters_keeps_its_leader_if_the_successor_lose
     let cluster = TestCluster::start_nodes(5, &settings).await.unwrap();
     let system = cluster.client();
     system.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
-    let (shop, namespace) = (system.with_namespace("shop"), system.describe_namespace("shop").await.unwrap());
+    let shop = system.with_namespace("shop");
+    let namespace = system.describe_namespace("shop").await.unwrap();
     let [leader, successor, third] = [0, 1, 2].map(|replica| cluster.node(namespace.node_ids[replica]).unwrap());
     for client in [&system, &shop] {
         until("the first replica is the leader", async || client.transfer_leader(Some(leader.id())).await.is_ok())

@@ -105,7 +105,8 @@ impl Drop for StandaloneServer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_the_data_of_another_cluster_is_refused_and_disturbs_neither() {
-    let (ours, theirs) = (TestCluster::start(&STEADY).await.unwrap(), TestCluster::start(&STEADY).await.unwrap());
+    let ours = TestCluster::start(&STEADY).await.unwrap();
+    let theirs = TestCluster::start(&STEADY).await.unwrap();
     let clients = [&ours, &theirs].map(|cluster| cluster.client());
     let mut before = Vec::new();
     for (cluster, client) in [&ours, &theirs].into_iter().zip(&clients) {
@@ -332,7 +333,8 @@ async fn a_client_rejects_another_cluster_at_the_same_address() {
 async fn another_cluster_at_a_members_address_serves_no_backup_or_report() {
     let ours = TestCluster::start_nodes(1, &[]).await.unwrap();
     let theirs = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let (client, address) = (ours.client(), theirs.node(1).unwrap().client_address());
+    let client = ours.client();
+    let address = theirs.node(1).unwrap().client_address();
     let own = known_holders(&client).await.cluster_id;
     for client in [&client, &theirs.client()] {
         client.create_namespace("shop", NamespaceSettings::default()).await.unwrap();

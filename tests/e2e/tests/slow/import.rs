@@ -41,9 +41,11 @@ async fn channel(cluster: &TestCluster) -> (Connection, Channel) {
 #[ignore = "needs the `import` feature: `make test-cluster`"]
 async fn import_copies_queues_and_messages_idempotently() {
     let (there, here) = tokio::join!(TestCluster::start_nodes(1, &[]), TestCluster::start_nodes(1, &[]));
-    let (there, here) = (there.unwrap(), here.unwrap());
+    let there = there.unwrap();
+    let here = here.unwrap();
     let (_connection, publishing) = channel(&there).await;
-    let (exchange, nothing) = (ExchangeDeclareOptions::default(), FieldTable::default());
+    let exchange = ExchangeDeclareOptions::default();
+    let nothing = FieldTable::default();
     publishing.exchange_declare("news".into(), ExchangeKind::Fanout, exchange, nothing.clone()).await.unwrap();
     let bind = QueueBindOptions::default();
     publishing.queue_bind("mail".into(), "news".into(), "".into(), bind, nothing).await.unwrap();
@@ -99,7 +101,8 @@ async fn import_copies_queues_and_messages_idempotently() {
 #[ignore = "needs the `import` feature: `make test-cluster`"]
 async fn draining_over_tls_requires_a_trusted_certificate() {
     let (there, here) = tokio::join!(TestCluster::start_nodes(1, &[]), TestCluster::start_nodes(1, &[]));
-    let (there, here) = (there.unwrap(), here.unwrap());
+    let there = there.unwrap();
+    let here = here.unwrap();
     tokio::join!(channel(&there), channel(&here));
     there.client().publish_one(PublishMessage::new("mail", "hello")).await.unwrap();
     let directory = tempfile::tempdir().unwrap();

@@ -218,7 +218,8 @@ async fn a_scrub_repairs_applied_log_entries_without_a_restart() {
 async fn deleting_a_namespace_ends_its_scrub() {
     // Limit the scrub rate so that verifying all checksums would take a minute.
     let test = Test::start(3, 50_000, &[("DWELL_SCRUB_BYTES_PER_SECOND", "131072")]).await;
-    let (address, started) = (test.victim().client_address(), tokio::sync::Notify::new());
+    let address = test.victim().client_address();
+    let started = tokio::sync::Notify::new();
     let delete = async {
         started.notified().await;
         test.client.delete_namespace(NAMESPACE).await.unwrap();
@@ -234,7 +235,8 @@ async fn deleting_a_namespace_ends_its_scrub() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_scrubber_leaves_an_only_replica_in_service() {
     let cluster = TestCluster::start_nodes(1, &[("DWELL_SCRUB_INTERVAL_MS", "200")]).await.unwrap();
-    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    let client = cluster.client();
+    let node = cluster.node(1).unwrap();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     client.publish((0..10).map(|_| random_message(QUEUE, BLOBS.0)).collect()).await.unwrap();
     client.create_snapshot(&node.client_address()).await.unwrap();

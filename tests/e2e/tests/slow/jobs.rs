@@ -72,7 +72,8 @@ async fn a_backlog_never_exceeds_the_rate_limit_across_a_leader_kill() {
     wait_for_deliveries(&client, 2 * PER_SECOND).await;
     client.update_queue(QUEUE, QueueSettings::default().paused(true)).await.unwrap();
 
-    let (total, mut times) = (delivered(&client).await, Vec::new());
+    let total = delivered(&client).await;
+    let mut times = Vec::new();
     for id in 0..total {
         let events = client.history(QUEUE, id.to_string()).await.unwrap().events;
         times.extend(events.iter().filter(|event| event.kind() == Kind::Delivered).map(|event| event.at_ms));
@@ -129,7 +130,8 @@ struct Update {
 /// Updates the IDs in turn. All tasks use the same order, so they race for each ID.
 async fn update(client: Client, task: usize, updates: mpsc::Sender<Update>) {
     for number in 0..UPDATES_PER_TASK {
-        let (id, body) = (number % IDS, format!("update {number} of task {task}"));
+        let id = number % IDS;
+        let body = format!("update {number} of task {task}");
         let message = PublishMessage::new(QUEUE, body.clone()).message_id(id.to_string()).delay(HOUR);
         let published = client.publish_one(message.on_conflict(ConflictAction::Replace)).await.unwrap();
         updates.send(Update { id, body, published }).await.unwrap();

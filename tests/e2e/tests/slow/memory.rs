@@ -104,7 +104,8 @@ impl Fixture {
                 self.publish().await;
                 let links: Vec<_> =
                     futures::stream::iter(&self.queues).map(|_| method.connect(node)).buffered(16).collect().await;
-                let (started, mut pauses) = (Instant::now(), Vec::new());
+                let started = Instant::now();
+                let mut pauses = Vec::new();
                 let publishing = async {
                     let other = self.client.with_namespace("other");
                     loop {
@@ -120,7 +121,9 @@ impl Fixture {
                     () = publishing => {}
                 }
                 let longest = pauses.iter().max().expect("the publisher in the other namespace should make progress");
-                let (elapsed, peaks, count) = (started.elapsed(), self.limited.assert_within_limit(), pauses.len());
+                let elapsed = started.elapsed();
+                let peaks = self.limited.assert_within_limit();
+                let count = pauses.len();
                 eprintln!(
                     "{method:?} at the {role}: {elapsed:.1?}, peaks {peaks:?} MiB, {count} publishes within {longest:.1?}"
                 );
@@ -156,7 +159,8 @@ impl Fixture {
             Link::Amqp(connection) => self.consume_amqp(method, &connection, queue).await,
         }
         let described = self.client.describe_queue(queue).await.unwrap();
-        let (counts, totals) = (described.counts.unwrap(), described.totals);
+        let counts = described.counts.unwrap();
+        let totals = described.totals;
         // The totals distinguish a lost lease from a duplicate publish.
         assert_eq!((counts.ready, counts.leased), (0, 0), "{queue} after {method:?}: {totals:?}");
     }
@@ -203,7 +207,8 @@ async fn the_largest_messages_are_delivered_in_order_with_small_ones_by_every_me
 async fn stalled_consumers_do_not_starve_others_and_can_resume() {
     let fixture = Fixture::start(122, &[&[MIB; 8][..], &[100_000; 8], &[20_000; 8]].concat()).await;
     let (healthy, stalled) = fixture.queues.split_at(2);
-    let (mut grpc, mut amqp) = (Vec::new(), Vec::new());
+    let mut grpc = Vec::new();
+    let mut amqp = Vec::new();
     for (queues, node) in stalled.chunks(2).zip(fixture.leader_and_follower().into_iter().cycle()) {
         let mut raw = RawClient::connect_with_window(&node.client_address(), Some(1 << 16)).await.unwrap();
         let attach = Attach { queue: queues[0].clone(), credit: PREFETCH.into(), ..Default::default() };

@@ -114,8 +114,10 @@ fn names(list: &Value) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_namespaces_restore_into_a_cluster_of_any_size() {
-    let (old, directory) = (filled().await, TempDir::with_prefix("dwell-backup-").unwrap());
-    let (to, all) = (directory.path().join("all"), NAMESPACES.map(|(name, _)| name));
+    let old = filled().await;
+    let directory = TempDir::with_prefix("dwell-backup-").unwrap();
+    let to = directory.path().join("all");
+    let all = NAMESPACES.map(|(name, _)| name);
     // Node 1 hosts only some of the namespaces.
     let made = create(&old, &to, &["--node", "1"]).await.unwrap();
     assert_eq!(BTreeSet::from_iter(names(&made["namespaces"])), all.into_iter().chain(["default"]).collect());
@@ -149,7 +151,8 @@ async fn all_namespaces_restore_into_a_cluster_of_any_size() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unavailable_namespace_prevents_only_full_backups() {
-    let (old, directory) = (filled().await, TempDir::with_prefix("dwell-backup-").unwrap());
+    let old = filled().await;
+    let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let [all, wide, default] = ["all", "wide", "default"].map(|name| directory.path().join(name));
     let host = old.client().describe_namespace("b").await.unwrap().node_ids[0];
     old.node(host).unwrap().stop().await.unwrap();
@@ -170,8 +173,10 @@ async fn an_unavailable_namespace_prevents_only_full_backups() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_restores_under_a_new_name_into_a_running_cluster() {
-    let (cluster, directory) = (filled().await, TempDir::with_prefix("dwell-backup-").unwrap());
-    let (client, shell) = (cluster.client(), Shell { servers: cluster.client_addresses() });
+    let cluster = filled().await;
+    let directory = TempDir::with_prefix("dwell-backup-").unwrap();
+    let client = cluster.client();
+    let shell = Shell { servers: cluster.client_addresses() };
     let to = directory.path().join("all");
     create(&cluster, &to, &[]).await.unwrap();
     let restore = |what: &str| format!("namespace restore {what} --from {}", to.display());
@@ -208,7 +213,8 @@ async fn a_namespace_restores_under_a_new_name_into_a_running_cluster() {
 async fn a_restore_waits_until_the_namespace_has_moved_to_its_zone() {
     let zone_of = |id: u64| vec![("DWELL_ZONE".into(), format!("zone-{id}").into())];
     let cluster = TestCluster::start_each(3, &[], zone_of).await.unwrap();
-    let (client, directory) = (cluster.client(), TempDir::with_prefix("dwell-backup-").unwrap());
+    let client = cluster.client();
+    let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let are_known = async || client.placement().await.unwrap().nodes.iter().all(|node| !node.zone.is_empty());
     until("the zones are known", are_known).await;
     let to = directory.path().join("all");
@@ -224,7 +230,8 @@ async fn a_restore_waits_until_the_namespace_has_moved_to_its_zone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_restore_is_cleaned_up() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    let client = cluster.client();
+    let node = cluster.node(1).unwrap();
     let point = RestorePoint::default();
     let restoring = client.restore_namespace("copy", NamespaceSettings::default().replicas(1), point, stream::pending);
     let killing = async {
@@ -263,10 +270,12 @@ async fn corrupt_state_does_not_affect_other_replicas_on_the_node() {
 /// the node's own data.
 async fn with_corrupt_replica(name: &str) -> TestCluster {
     let cluster = filled_with(&[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await;
-    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    let client = cluster.client();
+    let node = cluster.node(1).unwrap();
     wait_for_equal_digests(&client, "default").await;
     wait_for_equal_digests(&client, name).await;
-    let (within, address) = (client.with_namespace(name), node.client_address());
+    let within = client.with_namespace(name);
+    let address = node.client_address();
     within.create_snapshot(&address).await.unwrap();
     until("the log is purged", async || within.cluster_status(&address).await.unwrap().purged_index > 0).await;
     // Write two more log entries to ensure that the log purge reaches disk. The purge is written together with the
@@ -327,7 +336,8 @@ async fn salvage_keeps_local_namespaces_and_lists_the_others_first() {
         let found = listed.iter().filter(|namespace| namespace.node_ids.contains(&1) == is_on);
         found.map(|namespace| &*namespace.name).collect()
     };
-    let (kept, dropped) = (on_survivor(true), on_survivor(false));
+    let kept = on_survivor(true);
+    let dropped = on_survivor(false);
     assert_eq!((kept.len(), dropped.len()), (2, 2));
     cluster.kill_all().await.unwrap();
     for lost in [2, 3] {

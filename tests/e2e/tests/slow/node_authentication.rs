@@ -30,7 +30,8 @@ impl Fixture {
     }
 
     async fn start_with(nodes: usize, settings: &[(&str, &str)]) -> Fixture {
-        let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let authority = Authority::new().unwrap();
         let password_file = directory.path().join("password");
         std::fs::write(&password_file, PASSWORD).unwrap();
         let node_files = authority.sign(&[&authority], 2090, directory.path()).unwrap();

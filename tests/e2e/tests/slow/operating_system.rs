@@ -61,7 +61,8 @@ async fn data_files_are_private() {
     let (cluster, client) = node_after("umask 000", directory.path()).await;
     fill_until_snapshot(&cluster, &client).await;
     cluster.stop_all().await.unwrap();
-    let (mut directories, mut seen) = (vec![cluster.nodes()[0].data_directory()], 0);
+    let mut directories = vec![cluster.nodes()[0].data_directory()];
+    let mut seen = 0;
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
             let metadata = entry.metadata().unwrap();

@@ -155,7 +155,8 @@ async fn a_group_keeps_its_order_between_a_full_queue_and_its_exchange() {
     fixture.client.declare_exchange("all", ExchangeSettings::fanout()).await.unwrap();
     fixture.client.bind(Binding::to_queue("all", "small")).await.unwrap();
     let _relay = fixture.relay();
-    let (direct, routed) = ("'small', NULL", "NULL, 'all'");
+    let direct = "'small', NULL";
+    let routed = "NULL, 'all'";
     for (first, then) in [(direct, routed), (routed, direct)] {
         for (destination, size) in [(first, 500), (first, 600), (then, 7)] {
             fixture.sql(&format!(
@@ -235,7 +236,8 @@ async fn the_backlog_of_a_full_queue_is_not_read_for_other_rows() {
         relay.stop().await;
         fixture.entries_read().await
     };
-    let (before, after) = (rows_read_after(1).await, rows_read_after(10).await);
+    let before = rows_read_after(1).await;
+    let after = rows_read_after(10).await;
     // A relay that starts steps over the entries from before the rows were marked.
     assert!(after - before < 3 * BACKLOG, "{} rows were read", after - before);
 }

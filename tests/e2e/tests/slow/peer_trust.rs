@@ -19,7 +19,8 @@ fn borrowed(variables: &[(String, String)]) -> Vec<(&str, &str)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn trust_follows_the_membership_changes_that_a_node_has_missed() {
-    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new().unwrap();
     let sign = |host: &str| {
         authority.sign_for("node", &[host.to_owned()], &[&authority], 2090, &directory.path().join(host)).unwrap()
     };
@@ -27,7 +28,8 @@ async fn trust_follows_the_membership_changes_that_a_node_has_missed() {
     let shell = Shell { servers: cluster.client_addresses() };
     let run = async |line: &str| until(line, async || shell.run(line).await.0 == Some(0)).await;
     assert_eq!(cluster.add_node().unwrap(), 4);
-    let (lagging, added) = (cluster.node(3).unwrap(), cluster.node(4).unwrap());
+    let lagging = cluster.node(3).unwrap();
+    let added = cluster.node(4).unwrap();
     let files = sign("localhost");
     let mut variables = environment(&files, &["PEER"]);
     variables.push(("DWELL_JOIN_HOSTS".into(), r#"["127.0.0.1"]"#.into()));

@@ -77,7 +77,8 @@ async fn namespaces_are_isolated_and_served_by_any_node_until_deleted() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-    let (shop, lone) = (create(&client, "shop", replicas(3)).await, create(&client, "lone", replicas(1)).await);
+    let shop = create(&client, "shop", replicas(3)).await;
+    let lone = create(&client, "lone", replicas(1)).await;
     publish(&shop, "for the shop").await;
     for node in cluster.nodes() {
         // Two of the nodes do not host the namespace, so they must forward its requests.
@@ -373,7 +374,9 @@ async fn a_replica_with_lost_files_abstains_until_it_catches_up() {
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(3)).await;
     let namespace = settled(&client, "shop", |_| true).await;
-    let (behind, forgetful, knowing) = (cluster.node(1).unwrap(), cluster.node(2).unwrap(), cluster.node(3).unwrap());
+    let behind = cluster.node(1).unwrap();
+    let forgetful = cluster.node(2).unwrap();
+    let knowing = cluster.node(3).unwrap();
     behind.kill().await.unwrap();
     // Purge node 2's log, so that the node cannot rebuild its state store by replaying the log.
     until("node 2's log is purged", async || {

@@ -31,7 +31,8 @@ async fn a_restore_has_the_messages_and_namespaces_of_the_given_time() {
     let url = directory.path().to_str().unwrap();
     let settings = [("DWELL_ARCHIVE_URL", url), ("DWELL_ARCHIVE_INTERVAL_MS", "200")];
     let old = TestCluster::start_nodes(1, &settings).await.unwrap();
-    let (client, shell) = (old.client(), Shell { servers: old.client_addresses() });
+    let client = old.client();
+    let shell = Shell { servers: old.client_addresses() };
     client.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
     // Everything after the first base must come from the log.
     until("a base exists", async || shell.run(&format!("backup list {url}")).await.1.contains("shop")).await;
@@ -50,7 +51,8 @@ async fn a_restore_has_the_messages_and_namespaces_of_the_given_time() {
     client.delete_namespace("shop").await.unwrap();
     old.kill_all().await.unwrap();
 
-    let (fresh, elsewhere) = (Fresh::new(3), TempDir::new().unwrap());
+    let fresh = Fresh::new(3);
+    let elsewhere = TempDir::new().unwrap();
     let config = elsewhere.path().join("dwell.toml");
     std::fs::write(&config, format!("archive_url = {url:?}")).unwrap();
     let refused = fresh.restore_with(directory.path(), 1, &["--config", config.to_str().unwrap()]).await.unwrap_err();

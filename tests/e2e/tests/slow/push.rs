@@ -65,7 +65,8 @@ impl Endpoint {
         let url = format!("http://{}/hooks", listener.local_addr().unwrap());
         let (arrived, calls) = mpsc::unbounded_channel();
         let router: axum::Router = axum::Router::new().fallback(move |request: Request| async move {
-            let ((head, body), (response, answered)) = (request.into_parts(), oneshot::channel::<Response>());
+            let (head, body) = request.into_parts();
+            let (response, answered) = oneshot::channel::<Response>();
             let body = to_bytes(body, usize::MAX).await.unwrap();
             let _ = arrived.send(Call { head, body, response });
             answered.await.unwrap_or_default()
@@ -183,7 +184,8 @@ async fn a_rotation_signs_with_both_secrets_and_interrupts_no_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `push` feature: `make test-cluster`"]
 async fn a_new_url_takes_over_hung_requests_without_using_an_attempt() {
-    let ((_cluster, client, mut healthy), mut dead) = (start(1).await, Endpoint::start().await);
+    let (_cluster, client, mut healthy) = start(1).await;
+    let mut dead = Endpoint::start().await;
     let serial = |push| pushing(PushSettings { concurrency: 1, ..push });
     client.declare_queue("hooks", serial(dead.settings())).await.unwrap();
     let handle = client.publish_one(PublishMessage::new("hooks", "a")).await.unwrap().handle;
@@ -280,7 +282,8 @@ async fn groups_keep_their_order_through_retries_within_the_concurrency_limit() 
 async fn a_stopping_leader_finishes_its_requests_while_its_successor_pushes() {
     let environment = [ALLOW, STEADY[0], STEADY[1], ("DWELL_SHUTDOWN_TIMEOUT_MS", "600000")];
     let cluster = TestCluster::start(&environment).await.unwrap();
-    let (client, mut endpoint) = (cluster.client(), Endpoint::start().await);
+    let client = cluster.client();
+    let mut endpoint = Endpoint::start().await;
     client.declare_queue("hooks", pushing(endpoint.settings())).await.unwrap();
     client.publish_one(PublishMessage::new("hooks", "slow")).await.unwrap();
     let slow = endpoint.next().await;
@@ -322,7 +325,8 @@ async fn a_new_leader_repeats_an_unanswered_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `push` feature: `make test-cluster`"]
 async fn a_dead_endpoint_holds_only_its_own_connections() {
-    let ((cluster, client, mut healthy), mut dead) = (start(1).await, Endpoint::start().await);
+    let (cluster, client, mut healthy) = start(1).await;
+    let mut dead = Endpoint::start().await;
     client.declare_queue("dead", pushing(PushSettings { concurrency: 3, ..dead.settings() })).await.unwrap();
     client.publish((0..50).map(|_| PublishMessage::new("dead", "a")).collect()).await.unwrap();
     let _unanswered = [dead.next().await, dead.next().await, dead.next().await];
@@ -344,7 +348,8 @@ async fn a_dead_endpoint_holds_only_its_own_connections() {
 async fn only_messages_with_a_request_are_leased_so_a_pause_holds_the_others() {
     // This allows one connection besides a queue's first.
     let cluster = TestCluster::start_nodes(1, &[ALLOW, ("DWELL_PUSH_MEMORY_BYTES", "262144")]).await.unwrap();
-    let (client, mut endpoint) = (cluster.client(), Endpoint::start().await);
+    let client = cluster.client();
+    let mut endpoint = Endpoint::start().await;
     for (queue, concurrency) in [("limited-by-queue", 2), ("limited-by-node", 16)] {
         client.declare_queue(queue, pushing(PushSettings { concurrency, ..endpoint.settings() })).await.unwrap();
         client.publish((0..10).map(|_| PublishMessage::new(queue, "a")).collect()).await.unwrap();
@@ -368,7 +373,8 @@ async fn only_messages_with_a_request_are_leased_so_a_pause_holds_the_others() {
 #[ignore = "needs the `push` feature: `make test-cluster`"]
 async fn a_stalled_upload_yields_its_memory_and_resumes_intact() {
     let cluster = TestCluster::start_nodes(1, &[ALLOW, ("DWELL_PUSH_MEMORY_BYTES", "4000000")]).await.unwrap();
-    let (client, mut healthy) = (cluster.client(), Endpoint::start().await);
+    let client = cluster.client();
+    let mut healthy = Endpoint::start().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     client.declare_queue("stalled", pushing(PushSettings { url, ..healthy.settings() })).await.unwrap();

@@ -120,7 +120,8 @@ fn replace(target: &Path, source: &Path) {
 /// Temporarily moves the path `part` out of a node's data directory. The returned closure moves it back, replacing
 /// anything created at that path in the meantime.
 fn hide(node: &LocalNode, part: &str) -> impl FnOnce() + use<> {
-    let (path, hidden) = (node.data_directory().join(part), tempfile::tempdir().unwrap());
+    let path = node.data_directory().join(part);
+    let hidden = tempfile::tempdir().unwrap();
     replace(hidden.path(), &path);
     fs::remove_dir_all(&path).unwrap();
     move || replace(&path, hidden.path())
@@ -217,7 +218,8 @@ async fn a_node_that_lost_its_log_and_its_votes_does_not_start_until_they_are_ba
 async fn swapped_directories_are_recognized_and_kept() {
     let test = Test::start(3).await;
     test.purge_logs().await;
-    let (node, groups) = (test.node(2), test.node(2).data_directory().join("groups"));
+    let node = test.node(2);
+    let groups = test.node(2).data_directory().join("groups");
     node.stop().await.unwrap();
     for (from, to) in [("2", "swap"), ("3", "2"), ("swap", "3")] {
         fs::rename(groups.join(from), groups.join(to)).unwrap();
@@ -249,7 +251,8 @@ async fn an_operator_can_start_a_single_node_that_lost_its_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_a_namespace_during_its_snapshot_stops_no_node() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (client, addresses) = (cluster.client(), cluster.client_addresses());
+    let client = cluster.client();
+    let addresses = cluster.client_addresses();
     for _ in 0..20 {
         client.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
         let shop = client.with_namespace("shop");
@@ -310,7 +313,8 @@ async fn a_replica_that_lost_only_its_state_helps_to_elect_a_complete_leader() {
 async fn a_rolled_back_node_does_not_start_until_its_data_is_back() {
     let mut test = Test::start(3).await;
     let older = test.confirm_without_node_3().await;
-    let (node, current) = (test.node(2), older.with_extension("current"));
+    let node = test.node(2);
+    let current = older.with_extension("current");
     replace(&current, &node.data_directory());
     replace(&node.data_directory(), &older);
     node.start().unwrap();

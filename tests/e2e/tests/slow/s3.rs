@@ -94,7 +94,8 @@ async fn check_backups(bucket: &Bucket, cluster: &TestCluster) {
     }
     wait_archived(cluster).await;
     let [first, second] = ["1", "2"].map(|node| {
-        let (before, servers) = (bucket.proxy.uploaded_bytes(), cluster.client_addresses().join(","));
+        let before = bucket.proxy.uploaded_bytes();
+        let servers = cluster.client_addresses().join(",");
         bucket.backup(&["create", "--server", &servers, "--node", node, "--to"]).unwrap();
         bucket.proxy.uploaded_bytes() - before
     });

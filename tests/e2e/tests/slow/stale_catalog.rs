@@ -144,6 +144,7 @@ async fn a_drain_names_the_node_that_blocks_it() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let host = create(&cluster, &cluster.client()).await;
     host.kill().await.unwrap();
-    let (shell, id) = (Shell { servers: cluster.client_addresses() }, host.id());
+    let shell = Shell { servers: cluster.client_addresses() };
+    let id = host.id();
     shell.run_failing(&format!("cluster drain {id} --timeout 5s"), &format!("no response from node {id}")).await;
 }

@@ -31,8 +31,10 @@ fn tar(file: &str, directory: &Path, arguments: &[&str]) {
 }
 
 async fn record() {
-    let (node, [large, small]) = (Fresh::new(1), bodies());
-    let (directory, shell) = (directory_of(&node), Shell { servers: node.cluster.client_addresses() });
+    let node = Fresh::new(1);
+    let [large, small] = bodies();
+    let directory = directory_of(&node);
+    let shell = Shell { servers: node.cluster.client_addresses() };
     let archive = directory.join("archive");
     node.cluster.nodes()[0].start_with(&[("DWELL_ARCHIVE_URL", archive.to_str().unwrap())]).unwrap();
     node.cluster.wait_ready(READY_TIMEOUT).await.unwrap();

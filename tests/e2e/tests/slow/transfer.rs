@@ -220,7 +220,8 @@ async fn messages_that_change_state_between_pages_are_exported_once() {
         if source == "q" {
             first = client.export_page("q", Filter::new(), first.next_page_token).await.unwrap();
         }
-        let (mut found, mut token) = (first.messages, first.next_page_token);
+        let mut found = first.messages;
+        let mut token = first.next_page_token;
         assert!((1..2100).contains(&found.len()));
         let held: BTreeSet<u64> = found.iter().filter(|it| it.held).map(|it| it.origin).collect();
 
@@ -241,7 +242,8 @@ async fn messages_that_change_state_between_pages_are_exported_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `transfer` feature: `make test-cluster`"]
 async fn discarded_messages_are_not_counted_as_imported() {
-    let (deduplicated, kept) = (json!({ "dedupe_id": "d" }), json!({ "id": "m", "on_conflict": "keep" }));
+    let deduplicated = json!({ "dedupe_id": "d" });
+    let kept = json!({ "id": "m", "on_conflict": "keep" });
     let report = Node::start().await.import("q", &[deduplicated.clone(), deduplicated, kept.clone(), kept]).await;
     assert_eq!(report.unwrap(), "imported 2 messages, discarded 2 duplicates\n");
 }
@@ -299,8 +301,10 @@ const BULLMQ_JOBS: &str = r#"
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the `transfer` feature, Redis and BullMQ: `make test-cluster`"]
 async fn the_guide_converts_the_delayed_jobs_of_bullmq() {
-    let (root, directory) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), tempfile::tempdir().unwrap());
-    let (socket, mut redis) = (directory.path().join("redis"), Command::new("redis-server"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("redis");
+    let mut redis = Command::new("redis-server");
     redis.args(["--port", "0", "--unixsocket"]).arg(&socket).current_dir(&directory).stdout(Stdio::null());
     let _redis = redis.kill_on_drop(true).spawn().expect("run `tools/setup bullmq`");
     until("Redis listens", async || socket.exists()).await;

@@ -29,7 +29,8 @@ fn has_adopted(node: &LocalNode) -> bool {
 async fn check_exit(node: &LocalNode, found: u32) {
     node.start().unwrap();
     until("the node exits", async || !node.is_running()).await;
-    let (log, refusal) = (node.log_tail(), UnsupportedFormat { found, supported: COMMAND_FORMAT });
+    let log = node.log_tail();
+    let refusal = UnsupportedFormat { found, supported: COMMAND_FORMAT };
     assert!(log.contains(&refusal.to_string()), "{log}");
 }
 
@@ -107,7 +108,8 @@ async fn a_rolling_upgrade_under_load_loses_nothing_and_adopts_the_next_format_w
     let node = cluster.node(1).unwrap();
     node.stop().await.unwrap();
     // A crash just after the adoption leaves no `FORMAT` file.
-    let (format, hidden) = (node.data_directory().join("FORMAT"), node.data_directory().with_extension("format"));
+    let format = node.data_directory().join("FORMAT");
+    let hidden = node.data_directory().with_extension("format");
     std::fs::rename(&format, &hidden).unwrap();
     check_exit(node, NEXT_FORMAT).await;
     std::fs::rename(hidden, format).unwrap();

@@ -41,7 +41,8 @@ async fn users_survive_failover_and_a_full_restart() {
     };
     admin.add_user("shop", Some("shop's password".into()), false, patterns("jobs", ""), None).await.unwrap();
     admin.add_user("worker", Some("worker's password".into()), false, patterns("", "jobs"), None).await.unwrap();
-    let (shop, worker) = (client(&cluster, "shop", "shop's password"), client(&cluster, "worker", "worker's password"));
+    let shop = client(&cluster, "shop", "shop's password");
+    let worker = client(&cluster, "worker", "worker's password");
     known(&shop).await;
     known(&worker).await;
 
@@ -118,7 +119,8 @@ async fn enabling_tls_and_authentication_with_a_full_restart_keeps_messages() {
 
 /// Returns clients for the administrator and for a new user `shop` with full permissions on all queues.
 async fn admin_and_shop(cluster: &TestCluster) -> (Client, Client) {
-    let (admin, shop) = (client(cluster, "admin", PASSWORD), client(cluster, "shop", PASSWORD));
+    let admin = client(cluster, "admin", PASSWORD);
+    let shop = client(cluster, "shop", PASSWORD);
     known(&admin).await;
     let permission = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), ..Default::default() };
     admin.add_user("shop", Some(PASSWORD.into()), false, permission, None).await.unwrap();
@@ -288,7 +290,8 @@ async fn certificates_and_tokens_authenticate_and_token_keys_rotate() {
         std::fs::write(place("new"), text).unwrap();
         std::fs::rename(place("new"), place(name)).unwrap();
     };
-    let (old, new) = (Issuer::generate(), Issuer::generate());
+    let old = Issuer::generate();
+    let new = Issuer::generate();
     write("password", PASSWORD);
     write("jwks.json", &old.jwks());
     let authority = Authority::new().unwrap();

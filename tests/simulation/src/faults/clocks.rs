@@ -48,7 +48,8 @@ pub(super) fn plan(random: &mut StdRng, nodes: u64, members: u64, extent: Extent
         // A faulty time source gives all clocks the same error.
         7..9 => {
             let (from, to) = span(random, duration);
-            let (jump_ms, drift_ms) = (random.random_range(1..=STEP_MS_MAX) * sign(random), drift_ms(random, extent));
+            let jump_ms = random.random_range(1..=STEP_MS_MAX) * sign(random);
+            let drift_ms = drift_ms(random, extent);
             let clock = |node| Planned { from, to, fault: Fault::Clock { node, jump_ms, drift_ms } };
             ids.into_iter().map(clock).collect()
         }
@@ -59,7 +60,8 @@ pub(super) fn plan(random: &mut StdRng, nodes: u64, members: u64, extent: Extent
             // A cluster does not start until its clocks agree, and faults heal only once the workload has started.
             let from = from.max(Duration::from_millis(1));
             let mut clock = |node| {
-                let (jump_ms, drift_ms) = (error_ms(random, CLEAR_MS, MOST_MS), drift_ms(random, extent));
+                let jump_ms = error_ms(random, CLEAR_MS, MOST_MS);
+                let drift_ms = drift_ms(random, extent);
                 Planned { from, to, fault: Fault::Clock { node, jump_ms, drift_ms } }
             };
             ids.into_iter().take(wrong).map(&mut clock).collect()
@@ -72,7 +74,8 @@ fn one(random: &mut StdRng, node: u64, extent: Extent, duration: Duration) -> Ve
     let mut plan = Vec::new();
     let (mut from, mut to) = span(random, duration);
     for _ in 0..random.random_range(1..=2) {
-        let (jump_ms, drift_ms) = (error_ms(random, extent.least_ms, MOST_MS), drift_ms(random, extent));
+        let jump_ms = error_ms(random, extent.least_ms, MOST_MS);
+        let drift_ms = drift_ms(random, extent);
         plan.push(Planned { from, to, fault: Fault::Clock { node, jump_ms, drift_ms } });
         from = to + Duration::from_millis(random.random_range(1..500));
         to = (from + length(random)).min(duration);

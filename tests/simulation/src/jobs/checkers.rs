@@ -107,7 +107,9 @@ fn runs_agree(runs: &[Run], events: &[HistoryEvent]) -> anyhow::Result<()> {
 
 fn newest_runs_last_and_alone(events: &[HistoryEvent]) -> anyhow::Result<()> {
     let mut stored = BTreeSet::<u64>::new();
-    let (mut newest, mut leased, mut acknowledged) = (None, None, None);
+    let mut newest = None;
+    let mut leased = None;
+    let mut acknowledged = None;
     for event in events {
         let sequence = Some(event.sequence);
         match event.kind() {
@@ -123,7 +125,8 @@ fn newest_runs_last_and_alone(events: &[HistoryEvent]) -> anyhow::Result<()> {
             }
             Kind::Acknowledged => {
                 stored.remove(&event.sequence);
-                (leased, acknowledged) = (None, sequence);
+                leased = None;
+                acknowledged = sequence;
             }
             Kind::Replaced => {
                 stored.remove(&event.sequence);
@@ -142,7 +145,8 @@ fn within_limit(events: &[HistoryEvent], limit: Limit) -> anyhow::Result<()> {
         times.sort_unstable();
         times
     };
-    let (starts, ends) = (times(|kind| kind == Kind::Delivered), times(ends_lease));
+    let starts = times(|kind| kind == Kind::Delivered);
+    let ends = times(ends_lease);
     for window in starts.windows((limit.count + limit.burst) as usize) {
         let span_ms = window[window.len() - 1] - window[0];
         ensure!(span_ms >= i64::from(limit.interval_ms), "rate limit exceeded by deliveries at {window:?}: {limit:?}");

@@ -43,7 +43,8 @@ impl Jobs {
     pub fn draw(random: &mut StdRng, duration: Duration, nodes: Vec<u64>) -> Jobs {
         let group_concurrency: u32 = random.random_range(1..=2);
         let mut limit = |count, concurrency| {
-            let (interval_ms, burst) = (random.random_range(100..400), random.random_range(1..=2));
+            let interval_ms = random.random_range(100..400);
+            let burst = random.random_range(1..=2);
             Limit { count, interval_ms, burst, concurrency }
         };
         let limits = Rule::Limits { queue: limit(4, group_concurrency + 1), group: limit(2, group_concurrency) };
@@ -120,9 +121,12 @@ impl Jobs {
     }
 
     async fn publish(&self, client: &Client, rule: Rule, seed: u64) -> Vec<Confirm> {
-        let (mut random, began, mut confirms) = (StdRng::seed_from_u64(seed), Instant::now(), Vec::new());
+        let mut random = StdRng::seed_from_u64(seed);
+        let began = Instant::now();
+        let mut confirms = Vec::new();
         while began.elapsed() < self.duration {
-            let (id, body) = (IDS[random.random_range(0..IDS.len())], random.random::<u64>().to_string());
+            let id = IDS[random.random_range(0..IDS.len())];
+            let body = random.random::<u64>().to_string();
             let delay = Duration::from_millis(100 * random.random_range(0..3_u64));
             let message = PublishMessage::new(rule.queue(), body.clone()).message_id(id).delay(delay);
             let action = ACTIONS[random.random_range(0..ACTIONS.len())];

@@ -42,7 +42,8 @@ pub fn decode_within<T>(input: usize, bound: Bound, decode: impl FnOnce() -> T) 
     // Catch the panic inside `measure`, because unwinding through it would corrupt the allocation counter's state.
     let measured = allocation_counter::measure(|| outcome = catch_panic(decode));
     let value = outcome?;
-    let (held, allowed) = (measured.bytes_max, bound.bytes(input) as u64);
+    let held = measured.bytes_max;
+    let allowed = bound.bytes(input) as u64;
     if held > allowed {
         let problem = format!("decoding {input} bytes used {held} bytes of memory at peak (limit: {allowed})");
         return Err(TestCaseError::fail(problem));

@@ -132,7 +132,8 @@ fn apply(change: &Change, sample: &Bytes, other: &Bytes, frame: usize) -> Bytes 
         Change::Truncate(at) => bytes.truncate(place(at)),
         Change::Extend(more) => bytes.extend_from_slice(more),
         Change::Remove(from, to) => {
-            let (from, to) = (place(from), place(to));
+            let from = place(from);
+            let to = place(to);
             bytes.drain(from.min(to)..from.max(to));
         }
         Change::Insert(at, more) => {

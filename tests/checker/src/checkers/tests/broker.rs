@@ -229,7 +229,10 @@ impl Broker {
         if dead {
             self.last_sequence += 1;
             message.died = Some((message.queue.to_owned(), now_ms));
-            (message.queue, message.lease, message.count, message.ready_ms) = ("grave", None, 0, now_ms);
+            message.queue = "grave";
+            message.lease = None;
+            message.count = 0;
+            message.ready_ms = now_ms;
             self.messages.insert(self.last_sequence, message);
         }
     }
@@ -239,7 +242,8 @@ impl Broker {
             0..8 => self.publish(),
             8..13 => {
                 let queue = QUEUES[self.random.random_range(0..QUEUES.len())];
-                let (most, fate) = (self.random.random_range(1..4), self.fate());
+                let most = self.random.random_range(1..4);
+                let fate = self.fate();
                 self.receive(queue, most, fate);
             }
             13..17 => self.settle(),
@@ -354,7 +358,8 @@ impl Broker {
         };
         let sequence = *ready.min_by_key(order)?.0;
         self.last_token += 1;
-        let (token, deadline_ms) = (self.last_token, now_ms + LEASE_MS);
+        let token = self.last_token;
+        let deadline_ms = now_ms + LEASE_MS;
         let message = self.messages.get_mut(&sequence)?;
         message.lease = Some((token, deadline_ms));
         if let Some(group) = &message.group {
@@ -417,7 +422,8 @@ impl Broker {
             2 => Mutation::Expire,
             _ => Mutation::Reschedule { delay_ms: self.random.random_range(0..500) },
         };
-        let (revoke, fate) = (mutation == Mutation::Recall && self.random.random_range(0..4) == 0, self.fate());
+        let revoke = mutation == Mutation::Recall && self.random.random_range(0..4) == 0;
+        let fate = self.fate();
         self.call(Call::Mutate { queue: queue.into(), sequence, mutation, revoke }, fate, |broker| {
             let now_ms = broker.now_ms();
             let mutated = match broker.messages.get_mut(&sequence) {

@@ -56,7 +56,8 @@ fn complete(history: &mut History, call_index: u64, kind: Kind, changed: Option<
         if let Value::Answer { call, answer, .. } = &mut event.value
             && *call == call_index
         {
-            (event.kind, *answer) = (kind, changed.clone());
+            event.kind = kind;
+            *answer = changed.clone();
         }
     }
 }
@@ -64,7 +65,8 @@ fn complete(history: &mut History, call_index: u64, kind: Kind, changed: Option<
 /// Inserts a call and its response immediately before the event at index `before`.
 fn insert(history: &mut History, before: u64, call: Call, answer: Answer) {
     let at = before as usize;
-    let (time_ns, function) = (history.events[at].time_ns, call.function());
+    let time_ns = history.events[at].time_ns;
+    let function = call.function();
     for event in &mut history.events {
         event.index += if event.index >= before { 2 } else { 0 };
         if let Value::Answer { call, .. } = &mut event.value
@@ -470,7 +472,8 @@ fn set_clocks_wrong(history: &mut History, nodes: &[&str], wrong_ms: i64) {
     let digests = history.events.iter_mut().filter(|event| event.function == Function::Digest);
     for (event, node) in digests.zip(nodes) {
         let cluster_event = ClusterEvent::Clock { node: (*node).into(), error_ms: wrong_ms, drift_ppm: 0 };
-        (event.function, event.value) = (Function::Clock, Value::ClusterEvent(cluster_event));
+        event.function = Function::Clock;
+        event.value = Value::ClusterEvent(cluster_event);
     }
 }
 

@@ -24,11 +24,13 @@ async fn proxy(target: String, armed: Arc<AtomicBool>) -> String {
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let (target, armed) = (target.clone(), armed.clone());
+            let target = target.clone();
+            let armed = armed.clone();
             tokio::spawn(async move {
                 let mut server = TcpStream::connect(target).await?;
                 client.set_nodelay(true).and(server.set_nodelay(true))?;
-                let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+                let (from_client, to_client) = client.split();
+                let (from_server, to_server) = server.split();
                 tokio::try_join!(relay(from_client, to_server, &armed), relay(from_server, to_client, &armed))
             });
         }
@@ -53,8 +55,10 @@ async fn relay(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, armed: &AtomicBool
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicated_entries_and_forwarded_calls_are_protected() {
     let mut cluster = TestCluster::start_nodes(1, &STEADY).await.unwrap();
-    let (client, id) = (cluster.client(), cluster.add_node().unwrap());
-    let (first, proxied) = (cluster.node(1).unwrap(), cluster.node(id).unwrap());
+    let client = cluster.client();
+    let id = cluster.add_node().unwrap();
+    let first = cluster.node(1).unwrap();
+    let proxied = cluster.node(id).unwrap();
     proxied.start().unwrap();
     until("the new node is up", async || proxied.status().await.is_ok()).await;
     let armed = Arc::new(AtomicBool::new(true));

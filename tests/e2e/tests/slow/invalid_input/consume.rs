@@ -127,7 +127,9 @@ async fn settlements(checks: &mut Checks, client: &mut RawClient) {
     client.publish(vec![message(QUEUE, "kept", None)]).await.unwrap();
     let mut consumer = client.attach(Attach { session_timeout_ms: 30_000, ..attach("") }).await.unwrap();
     let lease = to_lease(&consumer.take(1).await.unwrap()[0]);
-    let (one, none, many) = (vec![lease], vec![], vec![lease; 10_001]);
+    let one = vec![lease];
+    let none = vec![];
+    let many = vec![lease; 10_001];
     let ack = |leases| Request::Ack(SettleAck { request_id: 5, leases });
     let nack = |leases, delay_ms| {
         Request::Nack(SettleNack { request_id: 5, leases, delay_ms: Some(delay_ms), ..Default::default() })

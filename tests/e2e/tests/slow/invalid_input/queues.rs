@@ -36,7 +36,8 @@ async fn names(checks: &mut Checks, client: &mut RawClient) {
 }
 
 async fn unknown_queue(checks: &mut Checks, client: &mut RawClient) {
-    let (code, queue) = (Code::NotFound, UNKNOWN.to_owned());
+    let code = Code::NotFound;
+    let queue = UNKNOWN.to_owned();
     let request = DeleteQueueRequest { queue: queue.clone(), ..Default::default() };
     checks.refused("delete, unknown queue", client.queues.delete_queue(request).await, code, UNKNOWN);
     let request = DescribeQueueRequest { queue: queue.clone(), ..Default::default() };

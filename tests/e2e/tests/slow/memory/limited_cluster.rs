@@ -24,7 +24,8 @@ impl LimitedCluster {
         let name = directory.path().file_name().unwrap().to_str().unwrap();
         let cgroups: Option<Vec<_>> = (1..=3).map(|id| Cgroup::create(&format!("{name}-{id}"), limit_bytes)).collect();
         let mut options = LocalClusterOptions::new(binary().unwrap(), 3, directory.path());
-        (options.amqp, options.ready_timeout) = (true, READY_TIMEOUT);
+        options.amqp = true;
+        options.ready_timeout = READY_TIMEOUT;
         options.environment.extend(STEADY.map(|(name, value)| (name.into(), value.into())));
         if let Some(cgroups) = &cgroups {
             options.binary = Path::new(env!("CARGO_MANIFEST_DIR")).join("in-cgroup.sh");

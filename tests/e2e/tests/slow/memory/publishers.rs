@@ -110,7 +110,8 @@ async fn open_amqp_transactions_stay_within_the_limit_and_are_released() {
         }
         channel.tx_select().await.map(|()| channel)
     };
-    let (small, mut large) = (begin(1).await.unwrap(), Vec::new());
+    let small = begin(1).await.unwrap();
+    let mut large = Vec::new();
     for _ in 0..25 {
         large.push(begin(25).await);
         fixture.limited.assert_within_limit();

@@ -14,7 +14,9 @@ const PARALLEL: [(u64, Kind); 6] =
 
 /// Returns a history of first attempts, with one event per millisecond, and the matching client observations.
 fn observe(rule: Rule, steps: &[(u64, Kind)]) -> Observations {
-    let (mut events, mut confirms, mut runs) = (Vec::new(), Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut confirms = Vec::new();
+    let mut runs = Vec::new();
     for (at_ms, &(sequence, kind)) in (0..).zip(steps) {
         events.push(HistoryEvent { kind: kind.into(), at_ms, sequence, attempt: 1, ..Default::default() });
         let body = sequence.to_string();
