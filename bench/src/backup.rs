@@ -112,7 +112,8 @@ impl Bench<'_> {
             let seconds = time(command.envs(environment(proxy.address())))?;
             anyhow::Ok((proxy.uploaded_bytes(), seconds))
         };
-        let ((first, first_seconds), (second, second_seconds)) = (back_up("1").await?, back_up("2").await?);
+        let (first, first_seconds) = back_up("1").await?;
+        let (second, second_seconds) = back_up("2").await?;
         Ok(format!(
             "backups of {messages} messages: {first} bytes in {first_seconds:.1} s, then {second} bytes in \
              {second_seconds:.1} s: {:.3}% (target: at most 2%)",
@@ -133,7 +134,8 @@ impl Bench<'_> {
     }
 
     async fn load(&self, fixture: &Fixture, until: Until, is_consumed: bool) -> anyhow::Result<LoadReport> {
-        let ((producers, in_flight), body_bytes) = (WINDOW, self.arguments.body_bytes);
+        let (producers, in_flight) = WINDOW;
+        let body_bytes = self.arguments.body_bytes;
         let produce = Produce { producers, in_flight, body_bytes, until, rate: None, due: None };
         make(fixture.load(&fixture.client, QUEUE, produce, is_consumed).await?).await
     }

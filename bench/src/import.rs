@@ -47,7 +47,8 @@ pub async fn run(arguments: &ImportArguments, dwell: &Path) -> anyhow::Result<()
 fn write_input(arguments: &ImportArguments, file: &File) -> std::io::Result<()> {
     const OFFSETS: usize = 1 << 20;
     let noise: Vec<u8> = (0..OFFSETS + arguments.body_bytes).map(|_| rand::random()).collect();
-    let (text, mut output) = (BASE64_STANDARD.encode(noise), BufWriter::new(file));
+    let text = BASE64_STANDARD.encode(noise);
+    let mut output = BufWriter::new(file);
     for number in 0..arguments.messages as usize {
         let body = &text[number * arguments.body_bytes % OFFSETS..][..arguments.body_bytes];
         writeln!(output, r#"{{"delay":"1h","body":"{body}"}}"#)?;

@@ -49,8 +49,10 @@ impl Usage {
 
     fn of(process: u32) -> anyhow::Result<Usage> {
         let read = |name: &str| fs::read_to_string(format!("/proc/{process}/{name}"));
-        let (status, io) = (read("status")?, read("io")?);
-        let (written, cancelled) = (field(&io, "write_bytes"), field(&io, "cancelled_write_bytes"));
+        let status = read("status")?;
+        let io = read("io")?;
+        let written = field(&io, "write_bytes");
+        let cancelled = field(&io, "cancelled_write_bytes");
         Ok(Usage {
             cpu_seconds: cpu_seconds(&read("stat")?)?,
             resident_bytes: field(&status, "VmRSS") * 1024,

@@ -97,7 +97,8 @@ impl Comparison {
     ///
     /// An improvement is an error too, because an outdated baseline would hide a later regression.
     pub fn problem(&self, path: HotPath) -> Option<String> {
-        let (path, measured) = (path.name(), self.measured);
+        let path = path.name();
+        let measured = self.measured;
         let (Some(figure), Some(deviation)) = (self.expected, self.deviation_percent()) else {
             return Some(format!("{path}: no baseline recorded (measured {measured} instructions per message)"));
         };

@@ -49,11 +49,13 @@ impl Bystander {
 
     /// Publishes for `period`, then waits for the outstanding confirms.
     pub async fn publish(self, period: Duration) -> Waits {
-        let (started, mut in_flight) = (Instant::now(), JoinSet::new());
+        let started = Instant::now();
+        let mut in_flight = JoinSet::new();
         let mut pace = tokio::time::interval(PACE);
         while started.elapsed() < period {
             pace.tick().await;
-            let (mut client, request) = (self.client.clone(), self.request());
+            let mut client = self.client.clone();
+            let request = self.request();
             in_flight.spawn(async move {
                 let since = Instant::now();
                 let confirmed = tokio::time::timeout(TIMEOUT, client.publish(request)).await;

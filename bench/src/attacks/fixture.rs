@@ -47,7 +47,8 @@ impl Fixture {
             let Certificates { authority, certificate, key } = certificates;
             options = options.with_environment("DWELL_CLIENT_TLS_CA_FILE", &authority);
             let files = TlsFiles { authority: Some(authority), identity: Some((certificate, key)) };
-            (client_options, transport) = (client_options.tls(files.clone())?, Arc::new(Tls::open(files)?));
+            client_options = client_options.tls(files.clone())?;
+            transport = Arc::new(Tls::open(files)?);
         }
         let cluster = LocalCluster::start(options).await?;
         let client =
@@ -60,7 +61,8 @@ impl Fixture {
                 Permission { configure: own(), write: own(), read: own(), recall: own(), ..Default::default() };
             admin.add_user(user, Some(PASSWORD.to_owned()), false, permission, None).await?;
         }
-        let (eve, ann) = (client("eve")?, client("ann")?);
+        let eve = client("eve")?;
+        let ann = client("ann")?;
         wait_for_user(&eve).await?;
         wait_for_user(&ann).await?;
         ann.declare_queue("ann-jobs", QueueSettings::default()).await?;

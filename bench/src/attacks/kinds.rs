@@ -191,8 +191,8 @@ impl Kind {
                     v1::PublishStreamRequest { request_id: 1, publish: Some(publish), follows_refusal: false };
                 let requests = bytes::Bytes::from(framed(&request).repeat(40_000));
                 for _ in 0..10 * times {
-                    let (eve, requests) =
-                        (RawClient::connect(&fixture.follower, Some(login("eve", PASSWORD))).await?, requests.clone());
+                    let eve = RawClient::connect(&fixture.follower, Some(login("eve", PASSWORD))).await?;
+                    let requests = requests.clone();
                     hold_open(&mut tasks, async move {
                         (eve.send("/dwell.v1.Messages/PublishStream", requests, true).await, eve)
                     });
@@ -280,7 +280,8 @@ fn repeat(
 ) {
     let request = framed(request);
     for _ in 0..concurrency {
-        let (caller, request) = (caller.clone(), request.clone());
+        let caller = caller.clone();
+        let request = request.clone();
         tasks.spawn(async move {
             loop {
                 let call =
@@ -304,7 +305,8 @@ fn hold(
     let mut bytes = framed(message);
     bytes.truncate(bytes.len() - missing_bytes);
     for _ in 0..calls {
-        let (caller, bytes) = (caller.clone(), bytes.clone());
+        let caller = caller.clone();
+        let bytes = bytes.clone();
         hold_open(tasks, async move { caller.send(method, bytes, missing_bytes > 0).await });
     }
 }
@@ -344,6 +346,7 @@ fn consume(tasks: &mut JoinSet<()>, caller: &RawClient, consumers: u32, credit: 
         request: Some(v1::consume_request::Request::Attach(attach.clone())),
         started: None,
     });
-    let (caller, requests) = (caller.clone(), requests.flat_map(|request| framed(&request)).collect());
+    let caller = caller.clone();
+    let requests = requests.flat_map(|request| framed(&request)).collect();
     hold_open(tasks, async move { caller.send("/dwell.v1.Messages/Consume", requests, true).await });
 }

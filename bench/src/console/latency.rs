@@ -61,7 +61,8 @@ async fn compare_backlogs(dwell: &Path, backlogs: [(String, Backlog); 2], rounds
 /// Returns the median latency for each span, and figures that show whether the responses were complete.
 async fn measure(api: &ApiClient) -> anyhow::Result<Measurements> {
     let mut measurements = Measurements::new();
-    let (mut counted, mut truncated) = (0_u64, 0_u32);
+    let mut counted = 0_u64;
+    let mut truncated = 0_u32;
     let elsewhere = humantime::format_rfc3339_seconds(SystemTime::now() + EVICTION_OFFSET);
     let eviction = format!("/timeline?from={elsewhere}&span=1m");
     let repeated = SPANS.into_iter().map(|span| (span, span, None));

@@ -25,7 +25,9 @@ pub async fn by_searches(dwell: &Path, pending: u64, rounds: u32) -> anyhow::Res
     Backlog { queues: 1, messages: pending }.create(&fixture.client).await?;
     fixture.client.declare_queue(QUEUE, QueueSettings::default()).await?;
 
-    let (selective, everything, started) = (Filter::new().header("customer", "42"), Filter::new(), Instant::now());
+    let selective = Filter::new().header("customer", "42");
+    let everything = Filter::new();
+    let started = Instant::now();
     let examined = search(&fixture.client, &selective).await?;
     ensure!(examined == pending, "the search examined {examined} of {pending} messages");
     let mut report = format!("One search of {pending} messages took {:.1?}.\n", started.elapsed());
@@ -53,7 +55,8 @@ async fn keep_searching(client: &Client, filter: &Filter) -> anyhow::Result<()> 
 
 /// Publishes while `count` searches run, and then cancels them.
 async fn measure(fixture: &Fixture, count: usize, filter: &Filter) -> anyhow::Result<Measurements> {
-    let (before, started) = (fixture.total(EXAMINED).await?, Instant::now());
+    let before = fixture.total(EXAMINED).await?;
+    let started = Instant::now();
     let latencies = tokio::select! {
         latencies = publish(&fixture.client) => latencies?,
         Err(error) = try_join_all((0..count).map(|_| keep_searching(&fixture.client, filter))) => return Err(error),
@@ -72,10 +75,12 @@ async fn measure(fixture: &Fixture, count: usize, filter: &Filter) -> anyhow::Re
 
 /// Publishes at a fixed rate, without waiting for confirms. Returns their latencies in ascending order.
 async fn publish(client: &Client) -> anyhow::Result<Vec<Duration>> {
-    let (mut pace, mut confirms) = (tokio::time::interval(PUBLISH_INTERVAL), JoinSet::new());
+    let mut pace = tokio::time::interval(PUBLISH_INTERVAL);
+    let mut confirms = JoinSet::new();
     for _ in 0..PUBLISHES {
         pace.tick().await;
-        let (client, sent) = (client.clone(), Instant::now());
+        let client = client.clone();
+        let sent = Instant::now();
         confirms
             .spawn(async move { client.publish(vec![PublishMessage::new(QUEUE, "x")]).await.map(|_| sent.elapsed()) });
     }

@@ -60,7 +60,8 @@ async fn measure(fixture: &Fixture, consoles: &[ApiClient]) -> anyhow::Result<Me
 
 async fn measure_idle(fixture: &Fixture, consoles: &[ApiClient]) -> anyhow::Result<Measurements> {
     let cpu_seconds = || anyhow::Ok(fixture.usage()?.iter().map(|node| node.cpu_seconds).sum::<f64>());
-    let (before, started) = (cpu_seconds()?, Instant::now());
+    let before = cpu_seconds()?;
+    let started = Instant::now();
     let (slowest_ms, ()) = tokio::join!(refresh_all(consoles), tokio::time::sleep(REFRESH_INTERVAL));
     let percent = 100.0 * (cpu_seconds()? - before) / started.elapsed().as_secs_f64();
     Ok(vec![("server CPU, % of a core", percent), ("slowest refresh, ms", slowest_ms?)])

@@ -89,8 +89,8 @@ async fn declare_queue(
 }
 
 async fn bind_to_delayed_exchange(channel: &Channel, queue: &str) -> anyhow::Result<()> {
-    let (kind, arguments) =
-        (ExchangeKind::Custom("x-delayed-message".to_owned()), table([("x-delayed-type", text("direct"))]));
+    let kind = ExchangeKind::Custom("x-delayed-message".to_owned());
+    let arguments = table([("x-delayed-type", text("direct"))]);
     channel.exchange_declare(DELAYED_EXCHANGE.into(), kind, Default::default(), arguments).await?;
     Ok(channel.queue_bind(queue.into(), DELAYED_EXCHANGE.into(), queue.into(), Default::default(), table([])).await?)
 }
@@ -171,7 +171,8 @@ impl Producer for AmqpProducer {
 
     async fn send(&mut self, queue: &str, body: Bytes, due_ms: Option<u64>) -> anyhow::Result<Self::Confirm> {
         let mut properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
-        let (mut exchange, mut key) = ("", queue.to_owned());
+        let mut exchange = "";
+        let mut key = queue.to_owned();
         if let Some(due_ms) = due_ms {
             let delay_ms = (due_ms * 1000).saturating_sub(now_us()).div_ceil(1000);
             if self.by_header {

@@ -33,8 +33,10 @@ pub struct Timeline {
 impl Timeline {
     /// Starts sampling. Call this when the load starts.
     pub fn start(run: Arc<Run>) -> Timeline {
-        let (samples, began) = (Arc::new(Mutex::new(Vec::new())), Instant::now());
-        let (watched, noted) = (run.clone(), samples.clone());
+        let samples = Arc::new(Mutex::new(Vec::new()));
+        let began = Instant::now();
+        let watched = run.clone();
+        let noted = samples.clone();
         let sampler = tokio::spawn(async move {
             let mut tick = tokio::time::interval(INTERVAL);
             loop {

@@ -146,7 +146,8 @@ impl Fixture {
     ) -> anyhow::Result<Prepared> {
         let consume =
             Consume { consumers: 1, credit: CREDIT, expect: Vec::new(), drain_timeout_seconds: TIMEOUT_SECONDS };
-        let (produce, consume) = (Some(produce), is_consumed.then_some(consume));
+        let produce = Some(produce);
+        let consume = is_consumed.then_some(consume);
         let options = ClientOptions::default().namespace(namespace.namespace());
         let spec = LoadSpec { run: rand::random(), queues: vec![queue.to_owned()], produce, consume };
         DwellDriver::new(self.cluster.client_addresses(), options)?.prepare(spec).await

@@ -13,7 +13,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(300);
 /// restarts one node.
 pub async fn measure(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::Result<Measurements> {
     let mut fixture = Fixture::start(dwell, 3, Leaders::Balanced).await?;
-    let (empty, began) = (fixture.usage()?, Instant::now());
+    let empty = fixture.usage()?;
+    let began = Instant::now();
     fixture.create(namespaces).await?;
     let created = began.elapsed();
     // Drop the clients, so that keepalive pings on their connections are not counted. The cost of idle connections is
@@ -21,9 +22,11 @@ pub async fn measure(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::Res
     fixture.namespaces.clear();
     fixture.rest(namespaces).await?;
 
-    let (before, began) = (fixture.usage()?, Instant::now());
+    let before = fixture.usage()?;
+    let began = Instant::now();
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
-    let (after, took) = (fixture.usage()?, began.elapsed().as_secs_f64());
+    let after = fixture.usage()?;
+    let took = began.elapsed().as_secs_f64();
     let growth = |since: &[Usage], of: fn(&Usage) -> f64| most(after.iter().zip(since).map(|(a, b)| of(a) - of(b)));
     let kib_each = |bytes: f64| bytes / 1024.0 / f64::from(namespaces);
     let mut files = 0;

@@ -75,7 +75,8 @@ pub async fn neighbours(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::
     let mut fixture = Fixture::start(dwell, 3, Leaders::Balanced).await?;
     fixture.create(namespaces).await?;
     flow(&fixture, BUSY_QUEUES, None, WARM_UP_SECONDS).await?;
-    let (until, rate) = (Until::Seconds(seconds), Some(QUIET_RATE));
+    let until = Until::Seconds(seconds);
+    let rate = Some(QUIET_RATE);
     let produce = Produce { producers: 1, in_flight: WINDOW.1, body_bytes: BODY, until, rate, due: None };
     let namespace = fixture.namespaces.last().context("no namespaces were created")?;
     namespace.declare_queue(QUIET_QUEUE, QueueSettings::default()).await?;
@@ -95,7 +96,8 @@ async fn limited(mut fixture: Fixture, queues: u32, cores: f64, seconds: f64) ->
     let before = fixture.leaders().await?;
     let Flow { messages_per_second, cores, .. } = flow(&fixture, queues, None, seconds).await?;
     let changed = fixture.leaders().await?.iter().zip(&before).filter(|(after, before)| after != before).count();
-    let (mean, busiest) = (cores.iter().sum::<f64>() / cores.len() as f64, most(cores));
+    let mean = cores.iter().sum::<f64>() / cores.len() as f64;
+    let busiest = most(cores);
     Ok(vec![
         ("messages/s", messages_per_second),
         ("cores of the busiest node", busiest),
@@ -107,7 +109,8 @@ async fn limited(mut fixture: Fixture, queues: u32, cores: f64, seconds: f64) ->
 /// Distributes the queues across the namespaces, and runs a producer and a consumer on each queue. `rate` is the
 /// combined publish rate.
 async fn flow(fixture: &Fixture, queues: u32, rate: Option<f64>, seconds: f64) -> anyhow::Result<Flow> {
-    let (until, own_rate) = (Until::Seconds(seconds), rate.map(|rate| rate / f64::from(queues)));
+    let until = Until::Seconds(seconds);
+    let own_rate = rate.map(|rate| rate / f64::from(queues));
     let produce = Produce { producers: 1, in_flight: WINDOW.1, body_bytes: BODY, until, rate: own_rate, due: None };
     let mut loads = Vec::new();
     for (number, namespace) in (0..queues).zip(fixture.namespaces.iter().cycle()) {
@@ -122,9 +125,12 @@ async fn flow(fixture: &Fixture, queues: u32, rate: Option<f64>, seconds: f64) -
             make(load).await
         });
     }
-    let (fsyncs, before, began) = (fixture.total(FSYNCS).await?, fixture.usage()?, Instant::now());
+    let fsyncs = fixture.total(FSYNCS).await?;
+    let before = fixture.usage()?;
+    let began = Instant::now();
     let reports = try_join_all(loads).await?;
-    let (took, after) = (began.elapsed().as_secs_f64(), fixture.usage()?);
+    let took = began.elapsed().as_secs_f64();
+    let after = fixture.usage()?;
     let received: u64 = reports.iter().map(|report| report.received).sum();
     Ok(Flow {
         messages_per_second: received as f64 / most(reports.iter().map(|report| report.total_seconds)),

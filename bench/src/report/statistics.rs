@@ -20,8 +20,10 @@ impl Summary {
     pub fn of(values: impl Iterator<Item = f64>) -> Option<Summary> {
         let mut values: Vec<f64> = values.collect();
         values.sort_by(f64::total_cmp);
-        let (smallest, largest) = (*values.first()?, *values.last()?);
-        let (below, above) = (values[(values.len() - 1) / 2], values[values.len() / 2]);
+        let smallest = *values.first()?;
+        let largest = *values.last()?;
+        let below = values[(values.len() - 1) / 2];
+        let above = values[values.len() / 2];
         Some(Summary { median: f64::midpoint(below, above), smallest, largest })
     }
 }

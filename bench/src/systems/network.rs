@@ -38,7 +38,8 @@ impl Network {
         ip(&["address", "add", &format!("{a}.{b}.{c}.{CLIENTS}/24"), "dev", &bridge])?;
         ip(&["link", "set", &bridge, "up"])?;
         for node in 0..NODES {
-            let (name, outside) = (namespace(node), device(node));
+            let name = namespace(node);
+            let outside = device(node);
             ip(&["netns", "add", &name])?;
             ip(&["link", "add", &outside, "type", "veth", "peer", "name", "eth0", "netns", &name])?;
             ip(&["link", "set", &outside, "master", &bridge, "up"])?;

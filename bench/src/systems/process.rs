@@ -76,7 +76,8 @@ mod tests {
     #[test]
     fn dropping_a_server_kills_its_descendants() {
         let directory = tempfile::tempdir().unwrap();
-        let (log, number) = (directory.path().join("log"), directory.path().join("number"));
+        let log = directory.path().join("log");
+        let number = directory.path().join("number");
         let mut command = Command::new("/bin/sh");
         command.arg("-c").arg(format!("sleep 1000 & echo $! > {}.new; mv {0}.new {0}; wait", number.display()));
         let server = Server::start(command, &log).unwrap();

@@ -88,7 +88,8 @@ impl RabbitMq {
     }
 
     fn environment(&self, node: usize, command: &mut Command) {
-        let (home, addresses) = (self.home(node), &self.nodes[node]);
+        let home = self.home(node);
+        let addresses = &self.nodes[node];
         let path = |name: &str| home.join(name);
         command.env("HOME", &home).current_dir(&home);
         command.env("RABBITMQ_NODENAME", &addresses.name).env("RABBITMQ_USE_LONGNAME", "true");

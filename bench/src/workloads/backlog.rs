@@ -142,14 +142,16 @@ impl Backlog {
 /// Waits until the queue of `fill` has no scheduled messages. Fails if their number stops decreasing.
 async fn wait_until_ready(fill: &Assignment) -> anyhow::Result<()> {
     let client = Client::connect(fill.addresses.clone())?;
-    let (mut fewest, mut since) = (u64::MAX, Instant::now());
+    let mut fewest = u64::MAX;
+    let mut since = Instant::now();
     loop {
         let scheduled = client.queue_counts(&fill.spec.queues[0]).await?.scheduled;
         if scheduled == 0 {
             return Ok(());
         }
         if scheduled < fewest {
-            (fewest, since) = (scheduled, Instant::now());
+            fewest = scheduled;
+            since = Instant::now();
         }
         anyhow::ensure!(since.elapsed().as_secs_f64() < TIMEOUT_SECONDS, "{scheduled} messages did not become ready");
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -43,7 +43,8 @@ impl Idle {
         let files = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
         let cluster = contestant.start(directory).await?;
-        let (addresses, queues) = (cluster.addresses(), queue_names(QUEUES));
+        let addresses = cluster.addresses();
+        let queues = queue_names(QUEUES);
         declare_idle_queues(&addresses[0], &queues).await?;
         tokio::time::sleep(REST).await;
         let before = cluster.usage()?;

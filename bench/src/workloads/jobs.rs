@@ -69,7 +69,8 @@ impl Jobs {
     /// Runs the workload on a new cluster.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let mut cluster = contestant.start(directory).await?;
-        let (client, mut consumers) = (Client::connect(cluster.addresses())?, JoinSet::new());
+        let client = Client::connect(cluster.addresses())?;
+        let mut consumers = JoinSet::new();
         for variant in &self.variants {
             variant.prepare(&client, &mut consumers).await?;
         }
@@ -96,7 +97,8 @@ impl Jobs {
         let mut order: Vec<_> = self.variants.iter().zip(&mut totals).collect();
         for _ in 0..TURNS {
             for (variant, total) in &mut order {
-                let (before, began) = (cluster.usage()?, Instant::now());
+                let before = cluster.usage()?;
+                let began = Instant::now();
                 total.messages += variant.run(client, duration).await? as f64;
                 total.seconds += began.elapsed().as_secs_f64();
                 total.cpu_seconds += cluster.usage()?.cpu_seconds - before.cpu_seconds;
@@ -108,7 +110,8 @@ impl Jobs {
 
     fn outcome(&self, totals: &[Totals]) -> Outcome {
         let rate = |total: &Totals| total.messages / total.seconds;
-        let (mut outcome, reference) = (Outcome::default(), self.variants[0].name());
+        let mut outcome = Outcome::default();
+        let reference = self.variants[0].name();
         for (variant, total) in self.variants.iter().zip(totals) {
             let name = variant.name();
             outcome.set(format!("{name}_messages_per_second"), rate(total));

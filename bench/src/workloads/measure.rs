@@ -96,7 +96,8 @@ impl Measurement {
     /// Records the CPU time per 1,000 messages, the thread wake-ups per message, and the bytes written to disk per byte
     /// of message body.
     pub fn costs(&self, outcome: &mut Outcome, messages: u64, body_bytes: usize) {
-        let (thousands, nodes) = (messages.max(1) as f64 / 1000.0, self.nodes as f64);
+        let thousands = messages.max(1) as f64 / 1000.0;
+        let nodes = self.nodes as f64;
         let written = self.after.written_bytes.saturating_sub(self.before.written_bytes) as f64;
         let cpu = self.after.cpu_seconds - self.before.cpu_seconds;
         let wake_ups = self.after.wake_ups.saturating_sub(self.before.wake_ups) as f64;

@@ -55,7 +55,8 @@ pub(super) async fn measure(
 
 /// Prepares a load that publishes to an unrelated queue until it is stopped.
 async fn prepare_bystander(burst: &Assignment) -> anyhow::Result<Prepared> {
-    let (until, rate) = (Until::Messages(u64::MAX), Some(BYSTANDER_PER_SECOND));
+    let until = Until::Messages(u64::MAX);
+    let rate = Some(BYSTANDER_PER_SECOND);
     let produce = burst.spec.produce.clone().map(|produce| Produce { until, rate, due: None, ..produce });
     let spec = LoadSpec { run: rand::random(), queues: vec!["bystander".to_owned()], produce, consume: None };
     let bystander = Assignment { spec, ..burst.clone() };

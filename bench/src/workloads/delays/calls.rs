@@ -74,7 +74,8 @@ mod tests {
 
     #[tokio::test]
     async fn concurrency_is_limited() {
-        let (running, most) = (Cell::new(0), Cell::new(0));
+        let running = Cell::new(0);
+        let most = Cell::new(0);
         let call = async |_| {
             running.set(running.get() + 1);
             most.set(most.get().max(running.get()));

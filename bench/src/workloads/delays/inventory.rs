@@ -50,7 +50,8 @@ impl Inventory {
     /// Browses at least the given number of messages in order of due time, one page at a time, without fetching bodies.
     pub async fn browse(&self, outcome: &mut Outcome, messages: u64) -> anyhow::Result<Vec<Seen>> {
         let options = BrowseOptions::default().with_bodies(false).page_size(PAGE);
-        let (mut seen, mut token) = (Vec::new(), Bytes::new());
+        let mut seen = Vec::new();
+        let mut token = Bytes::new();
         let mut calls = Calls::none()?;
         while (seen.len() as u64) < messages {
             let began = Instant::now();

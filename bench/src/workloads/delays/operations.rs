@@ -67,7 +67,8 @@ impl Operations {
     /// Measures the operations sequentially, so that they do not affect each other.
     async fn mutate(&self, inventory: &mut Inventory, outcome: &mut Outcome) -> anyhow::Result<()> {
         let seen = inventory.browse(outcome, (self.pending.messages / 10).min(BROWSED_MAX)).await?;
-        let (last, quarter) = (*seen.last().context("no messages are pending")?, seen.len() / 4);
+        let last = *seen.last().context("no messages are pending")?;
+        let quarter = seen.len() / 4;
         inventory.forecast(outcome, seen[seen.len() / 2]).await?;
         inventory.reschedule(outcome, &seen[..quarter]).await?;
         inventory.recall(outcome, &seen[quarter..2 * quarter]).await?;

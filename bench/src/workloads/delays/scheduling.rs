@@ -38,7 +38,8 @@ impl Scheduling {
 
 /// Returns the rate, confirm latency and resource usage of a load test that scheduled messages.
 pub(super) fn outcome(scheduled: &Measurement) -> Outcome {
-    let (report, mut outcome) = (&scheduled.report, Outcome::default());
+    let report = &scheduled.report;
+    let mut outcome = Outcome::default();
     outcome.set("schedule_messages_per_second", report.publish_rate);
     latency(&mut outcome, "schedule_confirm", report.confirm_latency);
     scheduled.costs(&mut outcome, report.confirmed, BODY_BYTES);

@@ -86,7 +86,8 @@ impl Variant {
     async fn produce(self, client: Client, deadline: Instant) -> anyhow::Result<u64> {
         let ids = if let Variant::Replace { waiting: waiting @ 1.. } = self { waiting } else { u64::MAX };
         let publisher = client.publisher(PublisherOptions::default());
-        let (mut confirms, mut messages) = (VecDeque::<Confirm>::new(), 0);
+        let mut confirms = VecDeque::<Confirm>::new();
+        let mut messages = 0;
         while Instant::now() < deadline {
             confirms.push_back(publisher.submit_one(self.message(rand::random_range(0..ids))).await?);
             messages += 1;
