@@ -61,12 +61,14 @@ pub fn judge(samples: &[Sample], spared: NodeId) -> Findings {
     let mut nodes: Vec<NodeId> = samples.iter().map(|sample| sample.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
-    let (mut table, mut growing) = (String::new(), Vec::new());
+    let mut table = String::new();
+    let mut growing = Vec::new();
     for measure in &MEASURES {
         for node in nodes.iter().filter(|node| !measure.is_process || **node == spared) {
             let of_node: Vec<&Sample> = samples.iter().filter(|sample| sample.node == *node).collect();
             let quarters = [0, 1, 2, 3].map(|quarter| {
-                let (from, to) = (length * quarter / 4, length * (quarter + 1) / 4);
+                let from = length * quarter / 4;
+                let to = length * (quarter + 1) / 4;
                 let within = of_node.iter().filter(|sample| (from..=to).contains(&sample.at));
                 median(within.map(|sample| (measure.of)(&sample.usage)).collect())
             });

@@ -84,7 +84,8 @@ impl Scenario {
     /// Fails if a check finds a violation or the scenario cannot be completed. After a failure, nodes may be left
     /// stopped or partitioned.
     pub async fn run(self, testbed: &impl Testbed, seed: u64) -> anyhow::Result<()> {
-        let (name, random) = (&self.to_string(), &mut StdRng::seed_from_u64(seed));
+        let name = &self.to_string();
+        let random = &mut StdRng::seed_from_u64(seed);
         let exits_before = testbed.exits();
         let mut stage = async |fault| directories::run(testbed, name, fault, random).await;
         match self {

@@ -186,7 +186,8 @@ impl Cluster {
 
     /// Returns the IDs of the nodes that have never been members.
     pub(crate) fn spares(&self) -> Vec<NodeId> {
-        let (members, retired) = (self.members.lock(), self.retired.lock());
+        let members = self.members.lock();
+        let retired = self.retired.lock();
         self.nodes.iter().map(Node::id).filter(|id| !members.contains(id) && !retired.contains(id)).collect()
     }
 

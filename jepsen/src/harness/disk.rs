@@ -76,7 +76,8 @@ impl Disk {
         self.device.remount()?;
         let expected = self.cuts.to_string();
         let content = |name: &str| std::fs::read_to_string(self.path().join(name)).unwrap_or_default();
-        let (synced, unsynced) = (content(SYNCED) == expected, content(UNSYNCED) == expected);
+        let synced = content(SYNCED) == expected;
+        let unsynced = content(UNSYNCED) == expected;
         Ok(match (synced, unsynced) {
             (true, false) => Ok("the synced file survived and the unsynced file was lost".to_owned()),
             (false, _) => Err("the synced file was lost".to_owned()),

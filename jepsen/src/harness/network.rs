@@ -43,7 +43,8 @@ impl Network {
         let switch = Switch::start(&devices, seed, place_of)?;
         network.switch = Some(switch);
         for node in 1..=nodes {
-            let (namespace, device) = (namespace_name(node), device(node));
+            let namespace = namespace_name(node);
+            let device = device(node);
             run("ip", &["netns", "add", &namespace])?;
             network.namespaces.push(namespace.clone());
             run("ip", &["link", "set", &device, "netns", &namespace])?;

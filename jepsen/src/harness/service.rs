@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Checks that each node is ready and can accept and deliver a message in `namespace`. Returns the failures.
 pub(super) async fn missing(nodes: &[&Node], namespace: &str) -> Vec<String> {
     let missing = join_all(nodes.iter().map(async |node| {
-        let (id, address) = (node.id(), node.client_address());
+        let id = node.id();
+        let address = node.client_address();
         if let Err(reason) = probe::ready(&node.http_address()).await {
             return Some(format!("node {id} is not ready: {reason}"));
         }

@@ -49,7 +49,8 @@ fn write_text(report: &Report, out: &mut String) -> std::fmt::Result {
         }
     }
     for outage in &summary.outages {
-        let (from, to) = (outage.from_ns as f64 / 1e9, outage.to_ns as f64 / 1e9);
+        let from = outage.from_ns as f64 / 1e9;
+        let to = outage.to_ns as f64 / 1e9;
         let faults = if outage.faults.is_empty() { "no fault".to_owned() } else { outage.faults.join(", ") };
         writeln!(out, "no write confirmed   {from:.1} s to {to:.1} s, {:.1} s: {faults}", to - from)?;
     }

@@ -58,7 +58,8 @@ pub(super) fn write(history: &History, report: &Report, out: &mut impl Write) ->
         writeln!(out, "<div class=s style=\"top:{:.0}px\">{second} s</div>", pixels(second * 1_000_000_000))?;
     }
     for band in bands(history) {
-        let (top, height) = (pixels(band.from_ns), pixels(band.to_ns - band.from_ns));
+        let top = pixels(band.from_ns);
+        let height = pixels(band.to_ns - band.from_ns);
         let text = escape(&format!("{}: {}", band.fault, band.description));
         writeln!(out, "<div class=f style=\"top:{top:.1}px;height:{height:.1}px\">{text}</div>")?;
     }

@@ -87,7 +87,8 @@ fn flip_bit(group_directory: &Path, extension: &str, random: &mut StdRng) -> any
     let largest = candidates.filter_map(|file| Some((file.metadata().ok()?.len(), file))).max();
     let (length, path) = largest.with_context(|| format!("no .{extension} file in {}", group_directory.display()))?;
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    let (offset, mut byte) = (random.random_range(DATA_BYTES / 4..DATA_BYTES / 2) as u64, [0]);
+    let offset = random.random_range(DATA_BYTES / 4..DATA_BYTES / 2) as u64;
+    let mut byte = [0];
     ensure!(offset < length, "the largest .{extension} file has only {length} bytes, so the bodies were not flushed");
     file.read_exact_at(&mut byte, offset)?;
     Ok(file.write_all_at(&[byte[0] ^ (1 << random.random_range(0..8))], offset)?)

@@ -32,7 +32,8 @@ pub enum Absence {
 /// Tries to delete two namespaces while a node is unreachable. One has its only replica there, and must be left intact.
 /// The other has a majority elsewhere, so it is deleted and recreated, and the node must not serve the old one.
 pub async fn recreate(testbed: &impl Testbed, name: &str, absence: Absence, random: &mut StdRng) -> anyhow::Result<()> {
-    let (members, kept_name) = (testbed.members(), format!("{name}-kept"));
+    let members = testbed.members();
+    let kept_name = format!("{name}-kept");
     let old = Ledger::create(testbed.connect(&members, name)?, if members.len() < 5 { 3 } else { 5 }, random).await?;
     let kept = Ledger::create(testbed.connect(&members, &kept_name)?, 1, random).await?;
     old.publish(20, SMALL_BYTES).await?;

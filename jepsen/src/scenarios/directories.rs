@@ -39,7 +39,8 @@ pub async fn run(testbed: &impl Testbed, name: &str, fault: DirectoryFault, rand
     let ledger = Ledger::create(testbed.connect(&testbed.members(), name)?, 3, random).await?;
     let [witness, victim, lagging] = ledger.three_nodes()?;
     let (DirectoryFault::MissingOnce(parts) | DirectoryFault::Lost(parts) | DirectoryFault::Older(parts)) = fault;
-    let (parts, data) = (parts(ledger.group_id), testbed.data_directory(victim));
+    let parts = parts(ledger.group_id);
+    let data = testbed.data_directory(victim);
     fill(testbed, &ledger, victim).await?;
     if let DirectoryFault::Older(_) = fault {
         testbed.kill(victim).await?;

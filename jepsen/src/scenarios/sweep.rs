@@ -29,7 +29,8 @@ const LONG_DELAY: Duration = Duration::from_secs(3600);
 /// agree. The faults are timed from the client, so on a busy machine they can miss the sweep.
 pub async fn run(testbed: &impl Testbed, name: &str, random: &mut StdRng) -> anyhow::Result<()> {
     let ledger = Ledger::create(testbed.connect(&testbed.members(), name)?, 3, random).await?;
-    let (client, [leader, follower, survivor]) = (&ledger.client, ledger.three_nodes()?);
+    let client = &ledger.client;
+    let [leader, follower, survivor] = ledger.three_nodes()?;
     ledger.elect(leader).await?;
     retry("declaring the queue", || client.declare_queue(QUEUE, QueueSettings::default())).await?;
     for first in (0..MESSAGES).step_by(BATCH as usize) {
@@ -75,7 +76,9 @@ pub async fn run(testbed: &impl Testbed, name: &str, random: &mut StdRng) -> any
 /// Acknowledges the burst, except for one message in a hundred, which is retried much later. Returns the time of
 /// the first delivery, and the bodies of the retries.
 async fn consume(client: &Client) -> anyhow::Result<(Instant, BTreeSet<Bytes>)> {
-    let (mut received, mut retried, mut first_delivery) = (BTreeSet::new(), BTreeSet::new(), None);
+    let mut received = BTreeSet::new();
+    let mut retried = BTreeSet::new();
+    let mut first_delivery = None;
     while received.len() < MESSAGES as usize {
         let deliveries = client.receive(QUEUE, BATCH, 10 * SWEEP_INTERVAL).await?;
         ensure!(!deliveries.is_empty(), "only {} of {MESSAGES} messages were delivered", received.len());

@@ -128,7 +128,8 @@ impl Producer {
         let count = self.actor.random.random_range(3..=8);
         let requests: Vec<_> = (0..count).map(|_| vec![self.publication(WORK)]).collect();
         let max_wait = self.actor.max_wait();
-        let (actor, publisher) = (&self.actor, &self.publisher);
+        let actor = &self.actor;
+        let publisher = &self.publisher;
         let publishing = requests.iter().map(|request| actor.publish(publisher, None, request.clone(), max_wait));
         let answers = futures::future::join_all(publishing).await;
         for (request, stored) in requests.iter().zip(answers) {

@@ -200,7 +200,8 @@ impl Act {
         recorder: &Recorder,
     ) -> anyhow::Result<RunOutcome> {
         let PlannedRun { name, seed, time_limit, directory, .. } = planned;
-        let (seed, time_limit) = (*seed, *time_limit);
+        let seed = *seed;
+        let time_limit = *time_limit;
         let Act { selection, not_run, plan } = self;
         let workload =
             Workload::new(seed, time_limit, common.processes, common.rate, Arc::new(ClusterGateways(cluster.clone())));
@@ -309,7 +310,8 @@ pub fn clients(cluster: &Arc<Cluster>) -> anyhow::Result<Vec<Client>> {
 fn listen(recorder: &Recorder, directory: &Path) -> anyhow::Result<Events> {
     let path = directory.join("nemesis.log");
     let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
-    let (recorder, file) = (recorder.clone(), Mutex::new(file));
+    let recorder = recorder.clone();
+    let file = Mutex::new(file);
     Ok(Events::new(move |event| {
         record(&recorder, event);
         if event.kind == EventKind::Started {

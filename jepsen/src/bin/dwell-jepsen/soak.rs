@@ -47,7 +47,8 @@ pub async fn soak(arguments: &SoakArguments, sandbox: &Sandbox) -> anyhow::Resul
     .await?;
     let samples = Mutex::default();
     let outcomes = async {
-        let (began, length) = (Instant::now(), Duration::from_secs(arguments.minutes * 60));
+        let began = Instant::now();
+        let length = Duration::from_secs(arguments.minutes * 60);
         let mut outcomes: Vec<RunOutcome> = Vec::new();
         while outcomes.is_empty() || began.elapsed() + ROUND + OVERHEAD <= length {
             let mut faults = FAULTS;

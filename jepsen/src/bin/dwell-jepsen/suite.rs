@@ -166,7 +166,8 @@ fn round_of_runs(short: bool, in_namespace: bool) -> Vec<Run> {
     let name = |name: &str| if in_namespace { format!("{name}-in-namespace") } else { name.to_owned() };
     let alone = GROUPS.iter().map(|(group, faults)| in_turn(name(group), faults, short));
     let mixed = |group: &str, faults, time_limit| (name(group), mix(faults, in_namespace), time_limit);
-    let (all, right) = (mixable(), mixable_with_right_majority());
+    let all = mixable();
+    let right = mixable_with_right_majority();
     let several = match short {
         true => vec![mixed("mixed", right, MIXED_SHORT)],
         false => vec![mixed("mixed", right, MIXED), mixed("mixed-all", all, MIXED)],

@@ -42,7 +42,8 @@ pub(crate) fn rot(data: &Path, what: Rot, random: &mut StdRng) -> Result<Vec<Str
         } else {
             // A preallocated log is mostly zeros that are never read, so pick an offset in the used part.
             let used = used_length(&open, length).map_err(file_error("read", file))?;
-            let (offset, bit) = (random.random_range(0..used), random.random_range(0..8));
+            let offset = random.random_range(0..used);
+            let bit = random.random_range(0..8);
             let mut byte = [0];
             open.read_exact_at(&mut byte, offset).map_err(file_error("read", file))?;
             open.write_all_at(&[byte[0] ^ (1 << bit)], offset).map_err(file_error("write", file))?;
@@ -119,7 +120,8 @@ mod tests {
     #[test]
     fn bit_rot_is_deterministic_and_limited_to_selected_files() {
         for what in [Rot::Log, Rot::State] {
-            let (first, second) = (sample(), sample());
+            let first = sample();
+            let second = sample();
             let done = rot(first.path(), what, &mut StdRng::seed_from_u64(5)).unwrap();
             assert!(!done.is_empty());
             assert_eq!(done, rot(second.path(), what, &mut StdRng::seed_from_u64(5)).unwrap());

@@ -93,7 +93,8 @@ impl Nemesis for SlowLinks {
 
 /// Publishes and consumes one message, and returns the time that this took.
 async fn transfer(client: Client, body_bytes: u32) -> anyhow::Result<Duration> {
-    let (began, mut body) = (Instant::now(), vec![0; body_bytes as usize]);
+    let began = Instant::now();
+    let mut body = vec![0; body_bytes as usize];
     rand::fill(&mut body[..]);
     client.publish_one(PublishMessage::new(QUEUE, body.clone())).await?;
     loop {

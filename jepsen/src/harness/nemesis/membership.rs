@@ -72,7 +72,8 @@ impl Nemesis for Exchange {
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
         async move {
-            let (steps, cluster) = (self.steps.clone(), cluster.clone());
+            let steps = self.steps.clone();
+            let cluster = cluster.clone();
             self.changing = Some(tokio::spawn(async move { change(&cluster, &steps).await }));
             Ok(())
         }

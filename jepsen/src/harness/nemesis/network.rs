@@ -156,7 +156,8 @@ impl Nemesis for Partition {
             let views = cluster.views().await;
             let after = self.traffic(cluster);
             self.set_active(cluster, false);
-            let (passed, dropped) = (after.passed - self.before.passed, after.dropped - self.before.dropped);
+            let passed = after.passed - self.before.passed;
+            let dropped = after.dropped - self.before.dropped;
             // Tolerate one delivered packet per link, because a packet can pass the filter just before the link is cut
             // and be counted afterward.
             let mut seen = dropped > 0 && (self.is_firewall() || passed <= self.cuts.len() as u64);
@@ -220,7 +221,8 @@ impl Nemesis for Latency {
                 self.address = cluster.node(node)?.client_address();
                 self.before = connect_time(&self.address).await;
             }
-            let (latency, jitter) = (self.latency, self.jitter);
+            let latency = self.latency;
+            let jitter = self.jitter;
             cluster.network().change_all(|rule| (rule.latency, rule.jitter) = (latency, jitter));
             Ok(())
         }
@@ -270,7 +272,8 @@ impl Nemesis for Loss {
         async move {
             cluster.network().change_all(|rule| rule.loss = 0.0);
             let after = cluster.network().traffic_total();
-            let (passed, dropped) = (after.passed - self.before.passed, after.dropped - self.before.dropped);
+            let passed = after.passed - self.before.passed;
+            let dropped = after.dropped - self.before.dropped;
             Ok(Evidence::new(dropped > 0, format!("{dropped} packets dropped, {passed} passed")))
         }
         .boxed()

@@ -48,7 +48,8 @@ impl Nemesis for Restore {
 }
 
 async fn rewind(cluster: &Cluster, backup: &str) -> anyhow::Result<()> {
-    let (binary, servers) = (cluster.binary().to_string_lossy(), cluster.client_addresses().join(","));
+    let binary = cluster.binary().to_string_lossy();
+    let servers = cluster.client_addresses().join(",");
     let dwell = |arguments: &[&str]| block_in_place(|| run(&binary, &[arguments, &["--server", &servers]].concat()));
     // The same client is used throughout, because applications keep running during a restore.
     let client = cluster.connect(NAMESPACE)?;
@@ -58,12 +59,14 @@ async fn rewind(cluster: &Cluster, backup: &str) -> anyhow::Result<()> {
     let backed_up = publish_delayed(&client).await?;
     dwell(&["backup", "create", "--namespace", NAMESPACE, "--to", backup])?;
 
-    let (mut handles, mut lease) = (publish_delayed(&client).await?, receive(&client).await?);
+    let mut handles = publish_delayed(&client).await?;
+    let mut lease = receive(&client).await?;
     for _ in 0..2 {
         client.delete_namespace(NAMESPACE).await?;
         dwell(&["namespace", "restore", NAMESPACE, "--from", backup])?;
         dwell(&["namespace", "resume", NAMESPACE])?;
-        let (new_handles, new_lease) = (publish_delayed(&client).await?, receive(&client).await?);
+        let new_handles = publish_delayed(&client).await?;
+        let new_lease = receive(&client).await?;
         let matched = recall(&client, &handles).await?;
         ensure!(matched == 0, "{matched} handles from before the restore recalled other messages");
         let acknowledged = lease.ack().await;

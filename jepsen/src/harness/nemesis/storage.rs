@@ -168,7 +168,8 @@ impl Nemesis for FullDisk {
                 }
                 disk.empty()?;
             }
-            let (taken, nodes) = (self.filled >> 20, list(&self.nodes));
+            let taken = self.filled >> 20;
+            let nodes = list(&self.nodes);
             let refused = if self.full { "writes failed" } else { "writes still succeeded" };
             let text = format!("filled {taken} MiB on {nodes}, {refused}; still full at the end: {}", list(&still));
             Ok(Evidence::new(self.full, text))

@@ -90,8 +90,11 @@ mod tests {
 
     /// Judges 1,000 TCP packets of 1,000 bytes that arrive at the same instant.
     fn verdicts_for(port: u16, seed: u64, rule: LinkRule) -> Vec<Verdict> {
-        let (mut judge, mut packet) = (PacketFilter::new(seed), [0; 1000]);
-        (judge.rule, packet[0], packet[9]) = (rule, 0x45, PROTOCOL_TCP);
+        let mut judge = PacketFilter::new(seed);
+        let mut packet = [0; 1000];
+        judge.rule = rule;
+        packet[0] = 0x45;
+        packet[9] = PROTOCOL_TCP;
         packet[22..24].copy_from_slice(&port.to_be_bytes());
         let now = Instant::now();
         (0..1000).map(|_| judge.judge(&packet, now)).collect()
@@ -123,7 +126,8 @@ mod tests {
     fn a_cut_drops_everything_and_a_delay_stays_within_its_bounds() {
         let cut = LinkRule { cut: true, latency: Duration::from_millis(5), ..LinkRule::default() };
         assert!(verdicts(1, cut).iter().all(|verdict| *verdict == Verdict::Drop));
-        let (latency, jitter) = (Duration::from_millis(50), Duration::from_millis(20));
+        let latency = Duration::from_millis(50);
+        let jitter = Duration::from_millis(20);
         for verdict in verdicts(1, LinkRule { latency, jitter, ..LinkRule::default() }) {
             let Verdict::Delay(delay) = verdict else { panic!("{verdict:?}") };
             assert!((latency..=latency + jitter).contains(&delay), "{delay:?}");

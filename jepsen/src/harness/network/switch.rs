@@ -98,7 +98,8 @@ impl Switch {
             runtime.spawn(forward(from, device.clone(), devices.clone(), links.clone(), place_of));
         }
         for (index, receiver) in receivers.into_iter().enumerate() {
-            let (from, to) = (index / places, index % places);
+            let from = index / places;
+            let to = index % places;
             runtime.spawn(deliver_late(receiver, devices[to].clone(), links.clone(), (from, to)));
         }
         drop(entered);

@@ -72,7 +72,8 @@ impl Neighbours {
 
     /// Publishes occasional messages to each background namespace for `duration`.
     pub async fn run(&mut self, seed: u64, duration: Duration) {
-        let (mut random, end) = (StdRng::seed_from_u64(seed), Instant::now() + duration);
+        let mut random = StdRng::seed_from_u64(seed);
+        let end = Instant::now() + duration;
         join_all(self.all.iter_mut().map(|neighbour| neighbour.run(StdRng::from_rng(&mut random), end))).await;
     }
 

@@ -84,7 +84,8 @@ mod tests {
         let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         let [before, between, after] =
             [1, 3, 5].map(|time| Operation { sent: Some(at(time)), confirmed: Some(at(time)) });
-        let (unknown, never) = (Operation { confirmed: None, ..before }, Operation::default());
+        let unknown = Operation { confirmed: None, ..before };
+        let never = Operation::default();
         for (publish, removal, may_be_present, may_be_absent) in [
             (before, never, true, false),
             (between, never, true, true),
