@@ -42,7 +42,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[tokio::main(worker_threads = 2)]
 async fn main() -> anyhow::Result<ExitCode> {
     let binary = server_binary()?;
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     // Every way out of this function drops the cluster, which kills the servers, and then deletes their data.
     let directory = TempDir::with_prefix("dwell-failover-")?;
     let totals = tokio::select! {
@@ -88,7 +89,8 @@ async fn run(binary: &Path, directory: &Path) -> anyhow::Result<Totals> {
 
     let ledger = Arc::new(Ledger::default());
     let stop = watch::Sender::new(false);
-    let (mut producers, mut consumers) = (JoinSet::new(), JoinSet::new());
+    let mut producers = JoinSet::new();
+    let mut consumers = JoinSet::new();
     for _ in 0..CONSUMERS {
         let consumer = client.consume(QUEUE, ConsumeOptions::default()).await?;
         consumers.spawn(clients::consume(consumer, ledger.clone(), stop.subscribe()));
@@ -121,7 +123,8 @@ async fn fail_over(
 ) -> anyhow::Result<Duration> {
     let first = clients::schedule(client, ledger, RECALLS, RECALLED_DELAY).await?;
     let second = clients::schedule(client, ledger, RECALLS, RECALLED_DELAY).await?;
-    let (scheduled, recalled) = (first.len() + second.len(), clients::recall(client, ledger, &first).await?);
+    let scheduled = first.len() + second.len();
+    let recalled = clients::recall(client, ledger, &first).await?;
     ensure!(recalled == RECALLS, "only {recalled} of {RECALLS} scheduled messages were recalled");
     log(started, &format!("scheduled {scheduled} more, due in {RECALLED_DELAY:?}, and recalled {recalled} of them"));
 

@@ -61,7 +61,8 @@ pub async fn run(server: &str) -> anyhow::Result<Poison> {
 /// attempts.
 async fn consume(client: &Client) -> anyhow::Result<Vec<Duration>> {
     let mut consumer = client.consume(QUEUE, ConsumeOptions::default()).await?;
-    let (mut waits, mut failed_at) = (Vec::new(), None);
+    let mut waits = Vec::new();
+    let mut failed_at = None;
     let mut delivered = false;
     loop {
         let next = tokio::time::timeout(Duration::from_secs(60), consumer.next()).await.context("no delivery")?;
