@@ -76,7 +76,8 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
                     cron.time_zone(arguments.take::<String>("time_zone")?)
                 }
             };
-            let (to, replace): (String, bool) = (arguments.take("to")?, arguments.flag("replace")?);
+            let to: String = arguments.take("to")?;
+            let replace: bool = arguments.flag("replace")?;
             let definition = definition.message(outgoing(&to, &mut arguments)?);
             arguments.end()?;
             match replace {

@@ -38,7 +38,8 @@ pub async fn consumer(
 
 /// Acknowledges, nacks, snoozes, requeues or rejects a delivery, or waits until it is cancelled.
 pub async fn settle(method: &str, delivery: &Delivery, mut arguments: Arguments) -> anyhow::Result<Value> {
-    let (delay, error) = (arguments.duration("delay")?, arguments.text("with_error")?);
+    let delay = arguments.duration("delay")?;
+    let error = arguments.text("with_error")?;
     arguments.end()?;
     match method {
         "ack" => delivery.ack().await?,

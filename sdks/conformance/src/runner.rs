@@ -25,7 +25,8 @@ impl Runner {
     /// # Errors
     /// Fails if the operation is invalid or the client returns an error.
     pub async fn run(&self, mut arguments: Arguments) -> anyhow::Result<Value> {
-        let (name, ack) = (arguments.text("as")?, arguments.flag("ack")?);
+        let name = arguments.text("as")?;
+        let ack = arguments.flag("ack")?;
         let answer = self.dispatch(name.clone(), arguments).await?;
         if ack {
             self.message(&name)?.ack().await?;

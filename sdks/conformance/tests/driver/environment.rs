@@ -117,7 +117,8 @@ impl Environment {
     pub async fn until(&self, mut wanted: Map<String, Value>) -> Result<(), String> {
         let queue = wanted.remove("queue").ok_or("`queue` is missing")?;
         let messages_min = wanted.remove("messages_min").and_then(|least| least.as_u64()).unwrap_or_default();
-        let (mut distance_min, mut progress_at) = (u64::MAX, Instant::now());
+        let mut distance_min = u64::MAX;
+        let mut progress_at = Instant::now();
         loop {
             let (found, messages) = match self.client.queue_counts(queue.as_str().unwrap_or_default()).await {
                 Ok(now) => {
@@ -134,7 +135,8 @@ impl Environment {
             let gaps = wanted.iter().filter_map(|(name, count)| Some(count.as_u64()?.abs_diff(found[name].as_u64()?)));
             let distance = gaps.sum::<u64>() + messages_min.saturating_sub(messages);
             if found["exists"] == true && distance < distance_min {
-                (distance_min, progress_at) = (distance, Instant::now());
+                distance_min = distance;
+                progress_at = Instant::now();
             }
             if progress_at.elapsed() > STALL_TIMEOUT {
                 return Err(format!("no progress for {STALL_TIMEOUT:?}; the queue's state is {found}"));

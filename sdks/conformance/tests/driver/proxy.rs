@@ -33,7 +33,8 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let state = watch::Sender::new(State::default());
-        let (node, connected) = (Arc::new(node), state.subscribe());
+        let node = Arc::new(node);
+        let connected = state.subscribe();
         let listening = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 // Ignore the result, because broken connections are expected.
@@ -75,7 +76,8 @@ async fn pass(client: TcpStream, node: Arc<String>, mut state: watch::Receiver<S
     node.set_nodelay(true)?;
     let (from_client, to_client) = client.into_split();
     let (from_node, to_node) = node.into_split();
-    let (requests, answers) = (state.clone(), state.clone());
+    let requests = state.clone();
+    let answers = state.clone();
     tokio::select! {
         _ = state.wait_for(|state| state.cuts != cuts) => Ok(()),
         requests = copy(from_client, to_node, requests, None) => requests,

@@ -114,7 +114,8 @@ struct ScenarioRun<'a> {
 impl ScenarioRun<'_> {
     async fn step(&mut self, mut step: Map<String, Value>) -> Result<(), String> {
         let [answer, error, reason] = ["answer", "error", "reason"].map(|name| step.remove(name));
-        let (begin, end) = (step.remove("begin"), step.remove("end"));
+        let begin = step.remove("begin");
+        let end = step.remove("end");
         let number = if let Some(end) = end {
             self.started.remove(end.as_str().unwrap_or_default()).ok_or("no matching `begin` step")?
         } else if step.contains_key("do") {
