@@ -124,6 +124,27 @@ fn a_failed_firing_is_retried_until_its_queue_exists_and_has_room() {
 }
 
 #[test]
+fn a_queue_reports_a_failed_firing_until_its_retry_succeeds() {
+    let is_failing_after = |node: &mut Node, by_ms: u64| {
+        node.now_ms += by_ms;
+        node.machine.apply(&mut node.store, node.now_ms, vec![Command::Release(Release::default())]).unwrap();
+
+        let is_failing =
+            |machine: &Machine| machine.vitals(&node.store, "small").unwrap().unwrap().has_failing_schedule;
+        let reloaded = Machine::open(&node.store).unwrap();
+        assert_eq!(is_failing(&node.machine), is_failing(&reloaded));
+        is_failing(&reloaded)
+    };
+    let mut node = Node::new(&to_small(1_000_000, 1));
+    node.declare_small();
+    assert!(!is_failing_after(&mut node, 1_000_000));
+    assert!(is_failing_after(&mut node, 1_000_000));
+
+    node.finish_one("small");
+    assert!(!is_failing_after(&mut node, 100_000));
+}
+
+#[test]
 fn a_failed_firing_backs_off_but_not_beyond_the_next_due_time() {
     let mut node = Node::new(&to_small(100_000, 1));
     for wait_ms in [100_000, 50, 100, 200, 400, 800, 1600, 3200, 6400, 12_800, 25_600, 30_000, 18_850] {

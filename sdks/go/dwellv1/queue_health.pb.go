@@ -140,8 +140,8 @@ const (
 	WaitCause_WAIT_CAUSE_RETAINED_MESSAGES WaitCause = 18
 	// The queue has dropped or dead-lettered a message. This lasts for an hour, and until another message has succeeded.
 	WaitCause_WAIT_CAUSE_ABANDONED_MESSAGES WaitCause = 19
-	// A schedule that publishes to the queue is suspended.
-	WaitCause_WAIT_CAUSE_SCHEDULE_SUSPENDED WaitCause = 20
+	// A schedule that publishes to the queue is suspended, or is retrying a firing that failed.
+	WaitCause_WAIT_CAUSE_SCHEDULE_FAILING WaitCause = 20
 	// At least 10% of the attempts in about the last 5 minutes failed.
 	WaitCause_WAIT_CAUSE_FAILED_ATTEMPTS WaitCause = 21
 )
@@ -169,7 +169,7 @@ var (
 		17: "WAIT_CAUSE_FAILED_MESSAGES",
 		18: "WAIT_CAUSE_RETAINED_MESSAGES",
 		19: "WAIT_CAUSE_ABANDONED_MESSAGES",
-		20: "WAIT_CAUSE_SCHEDULE_SUSPENDED",
+		20: "WAIT_CAUSE_SCHEDULE_FAILING",
 		21: "WAIT_CAUSE_FAILED_ATTEMPTS",
 	}
 	WaitCause_value = map[string]int32{
@@ -193,7 +193,7 @@ var (
 		"WAIT_CAUSE_FAILED_MESSAGES":    17,
 		"WAIT_CAUSE_RETAINED_MESSAGES":  18,
 		"WAIT_CAUSE_ABANDONED_MESSAGES": 19,
-		"WAIT_CAUSE_SCHEDULE_SUSPENDED": 20,
+		"WAIT_CAUSE_SCHEDULE_FAILING":   20,
 		"WAIT_CAUSE_FAILED_ATTEMPTS":    21,
 	}
 )
@@ -1078,7 +1078,7 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x11QUEUE_STATUS_LATE\x10\x01\x12\x17\n" +
 	"\x13QUEUE_STATUS_PAUSED\x10\x03\x12\x18\n" +
 	"\x14QUEUE_STATUS_WAITING\x10\x04\x12\x18\n" +
-	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\x9c\x05\n" +
+	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\x9a\x05\n" +
 	"\tWaitCause\x12\x1a\n" +
 	"\x16WAIT_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17WAIT_CAUSE_NO_CONSUMERS\x10\x01\x12\x15\n" +
@@ -1100,8 +1100,8 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x12WAIT_CAUSE_RETRIES\x10\x10\x12\x1e\n" +
 	"\x1aWAIT_CAUSE_FAILED_MESSAGES\x10\x11\x12 \n" +
 	"\x1cWAIT_CAUSE_RETAINED_MESSAGES\x10\x12\x12!\n" +
-	"\x1dWAIT_CAUSE_ABANDONED_MESSAGES\x10\x13\x12!\n" +
-	"\x1dWAIT_CAUSE_SCHEDULE_SUSPENDED\x10\x14\x12\x1e\n" +
+	"\x1dWAIT_CAUSE_ABANDONED_MESSAGES\x10\x13\x12\x1f\n" +
+	"\x1bWAIT_CAUSE_SCHEDULE_FAILING\x10\x14\x12\x1e\n" +
 	"\x1aWAIT_CAUSE_FAILED_ATTEMPTS\x10\x15*\xc1\x01\n" +
 	"\rConsumerState\x12\x1e\n" +
 	"\x1aCONSUMER_STATE_UNSPECIFIED\x10\x00\x12\x1c\n" +

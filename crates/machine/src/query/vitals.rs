@@ -49,14 +49,15 @@ pub struct Vitals {
     pub running_since_ms: Option<u64>,
     /// The number of messages that were requeued for an attempt later than `stalled_after_ms` allows.
     pub stalled_retries: u64,
-    /// The time at which the queue's rate limit has regained all its tokens, or `None` if it has them.
+    /// The time at which the unused tokens of the queue's rate limit show that the workers do not keep up with it, or
+    /// `None` if they already do.
     pub throttled_until_ms: Option<u64>,
     /// The last time that the queue gave up on a message.
     pub abandonment: Option<Abandonment>,
     /// Whether scheduled messages will need a worker, and the queue has neither a consumer nor a lease.
     pub is_unattended: bool,
-    /// Whether a schedule that publishes directly to the queue is suspended.
-    pub has_suspended_schedule: bool,
+    /// Whether a schedule that publishes directly to the queue is suspended, or is retrying a failed firing.
+    pub has_failing_schedule: bool,
 }
 
 /// The removal of a message that had not succeeded: it was dropped or dead-lettered.
@@ -181,7 +182,12 @@ impl<S: StoreRead> Probe<'_, S> {
 
         let state = &self.machine.state;
         let clock = &state.clock;
-        let refill_ms = |limit| queue.throttle.bucket.wait_for_ms(u64::MAX, limit, clock.elapsed_ms());
+        let stalled_after_ms = queue.settings().effective_stalled_after_ms();
+        // A full bucket is not the only evidence, because a large one can take days to fill.
+        let refill_ms = |limit: RateLimit| {
+            let regained = stalled_after_ms.saturating_mul(limit.count.into()) / limit.interval_ms.max(1);
+            queue.throttle.bucket.wait_for_ms(regained.saturating_add(1), limit, clock.elapsed_ms())
+        };
         let throttled_ms = queue.settings().rate_limit.map(refill_ms).filter(|wait_ms| *wait_ms > 0);
         let abandonment = queue.abandonment().map(|last| Abandonment {
             at_ms: clock.to_cluster_time(last.at_ms),
@@ -198,13 +204,13 @@ impl<S: StoreRead> Probe<'_, S> {
             totals: queue.totals,
             waiting_since_ms,
             obstacle: self.machine.is_paused().then_some(Obstacle::NamespacePaused).or(obstacle),
-            stalled_after_ms: queue.settings().effective_stalled_after_ms(),
+            stalled_after_ms,
             running_since_ms,
             stalled_retries: queue.stalled_retries(),
             throttled_until_ms: throttled_ms.map(|wait_ms| clock.now_ms().saturating_add(wait_ms)),
             abandonment,
             is_unattended: is_unattended(queue),
-            has_suspended_schedule: state.schedules.forbidden_targeting(Some(queue.name.as_str())).next().is_some(),
+            has_failing_schedule: state.schedules.has_failing(&queue.name),
         })
     }
 

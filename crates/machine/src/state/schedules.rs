@@ -37,6 +37,8 @@ pub(crate) struct Schedules {
     pending: BTreeMap<String, BTreeSet<(u64, u64)>>,
     /// The entries of `targets` for the schedules that a suspension has paused.
     forbidden: TargetIndex,
+    /// The entries of `targets` for the schedules whose failed firing awaits a retry.
+    retrying: TargetIndex,
 }
 
 impl std::ops::Index<u64> for Schedules {
@@ -75,6 +77,11 @@ impl Schedules {
     /// Like [`Self::targeting`], but returns only the schedules that a suspension has paused.
     pub fn forbidden_targeting(&self, queue: Option<&str>) -> impl Iterator<Item = &Schedule> {
         self.find(&self.forbidden, queue)
+    }
+
+    /// Returns whether a schedule that publishes directly to `queue` is suspended, or is retrying a failed firing.
+    pub fn has_failing(&self, queue: &str) -> bool {
+        self.forbidden_targeting(Some(queue)).chain(self.find(&self.retrying, Some(queue))).next().is_some()
     }
 
     fn find<'a>(&'a self, index: &'a TargetIndex, queue: Option<&str>) -> impl Iterator<Item = &'a Schedule> {
@@ -164,6 +171,7 @@ impl Schedules {
         self.forbidden.extend(schedule.row.forbidden.then(|| target(&schedule)));
         self.by_id.insert(id, schedule);
         self.index_pending(id);
+        self.index_retrying(id);
     }
 
     /// Removes a schedule from all indexes and releases its quota. This is the inverse of [`Self::link`].
@@ -174,12 +182,22 @@ impl Schedules {
         quotas.remove(&owner, Resource::Schedules, 1);
         quotas.remove(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
         self.forbidden.remove(&target(&schedule));
+        self.retrying.remove(&target(&schedule));
         self.by_name.remove(&schedule.row.name);
         self.targets.remove(&target(&schedule));
         if let Some(entry) = replaceable(&schedule) {
             self.replaceable.remove(&entry);
         }
         Some(schedule)
+    }
+
+    fn index_retrying(&mut self, id: u64) {
+        let schedule = &self.by_id[&id];
+        if schedule.row.backoff_ms > 0 {
+            self.retrying.insert(target(schedule));
+        } else if !self.retrying.is_empty() {
+            self.retrying.remove(&target(schedule));
+        }
     }
 
     fn index_pending(&mut self, id: u64) {
@@ -332,6 +350,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
     /// state and writes the schedule to the store.
     fn set_timer(&mut self, id: u64, at_ms: u64, is_window: bool) {
         self.schedules.unindex_pending(id);
+        self.schedules.index_retrying(id);
         let row = &mut self.schedules.modify(id).row;
         self.timers.cancel(self.store, schedule_timer(id, row.timer_ms), row.timer_in_windows);
         row.timer_ms = at_ms;

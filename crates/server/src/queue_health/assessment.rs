@@ -52,9 +52,9 @@ impl Assessment {
 
     /// Returns the reason that a due message has not succeeded in time, if there is such a message.
     fn stall(&self) -> Option<WaitCause> {
-        if !self.expects_progress() {
+        if self.vitals.is_paused {
             None
-        } else if self.lateness_ms() >= self.vitals.stalled_after_ms && !self.drains_at_rate_limit() {
+        } else if self.waits_too_long() {
             Some(self.wait_cause())
         } else if self.vitals.stalled_retries > 0 {
             Some(WaitCause::Retries)
@@ -72,7 +72,7 @@ impl Assessment {
             (vitals.counts.failed > 0, WaitCause::FailedMessages),
             (vitals.counts.retained > 0, WaitCause::RetainedMessages),
             (self.abandonment().is_some(), WaitCause::AbandonedMessages),
-            (vitals.has_suspended_schedule, WaitCause::ScheduleSuspended),
+            (vitals.has_failing_schedule, WaitCause::ScheduleFailing),
             (self.fails_often(), WaitCause::FailedAttempts),
         ];
         causes.into_iter().find_map(|(applies, cause)| applies.then_some(cause))
@@ -130,10 +130,10 @@ impl Assessment {
         self.vitals.waiting_since_ms.map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms))
     }
 
-    /// Returns whether the queue is neither paused nor meant to store its messages.
-    fn expects_progress(&self) -> bool {
-        let is_store = matches!(self.vitals.obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry));
-        !self.vitals.is_paused && !is_store
+    /// Returns whether the oldest ready message has exceeded the limit, and is not meant to wait.
+    fn waits_too_long(&self) -> bool {
+        let is_stored = matches!(self.vitals.obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry));
+        self.lateness_ms() >= self.vitals.stalled_after_ms && !is_stored && !self.drains_at_rate_limit()
     }
 
     /// Returns whether the workers take messages as fast as a rate limit allows. Without workers, its tokens go unused.
@@ -211,7 +211,7 @@ impl Assessment {
 
     fn describe_stalls(&self) -> Vec<String> {
         let mut sentences = Vec::new();
-        if !self.expects_progress() {
+        if self.vitals.is_paused {
             return sentences;
         }
 
@@ -254,8 +254,9 @@ impl Assessment {
             let since = if last.has_succeeded_since { "" } else { ", and none has succeeded since" };
             sentences.push(format!("A message was dropped or dead-lettered {age} ago{since}."));
         }
-        if self.vitals.has_suspended_schedule {
-            sentences.push("A schedule that publishes to this queue is suspended.".to_owned());
+        if self.vitals.has_failing_schedule {
+            sentences
+                .push("A schedule that publishes to this queue is suspended, or its firing has failed.".to_owned());
         }
         if self.fails_often() {
             let attempts = plural(attempts, "attempt");
@@ -333,7 +334,8 @@ fn describe_group(group: &str, obstacle: GroupObstacle) -> String {
         }
         GroupObstacle::Retrying(sequence) => {
             format!(
-                "{group} is blocked by message {sequence}, which awaits a retry. Reschedule or recall that message."
+                "{group} is blocked by message {sequence}, which is snoozed or awaits a retry. Reschedule or recall \
+                 that message."
             )
         }
         GroupObstacle::ConcurrencyLimit(max) => {
@@ -394,8 +396,15 @@ mod tests {
     #[test]
     fn a_failure_outranks_lateness() {
         let mut queue = waiting(Obstacle::NoConsumers, LATE_AFTER_MS);
-        queue.vitals.has_suspended_schedule = true;
-        assert_eq!(queue.verdict(), (QueueStatus::Failing, WaitCause::ScheduleSuspended));
+        queue.vitals.has_failing_schedule = true;
+        assert_eq!(queue.verdict(), (QueueStatus::Failing, WaitCause::ScheduleFailing));
+    }
+
+    #[test]
+    fn a_dead_letter_does_not_hide_a_hung_handler() {
+        let mut queue = waiting(Obstacle::DeadLetter, STALLED_AFTER_MS);
+        queue.vitals.running_since_ms = Some(0);
+        assert_eq!(queue.verdict(), (QueueStatus::Stalled, WaitCause::StillRunning));
     }
 
     #[test]

@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn failing_queues_do_not_crowd_out_the_alarm_of_a_stalled_one() {
         let healthy = Vitals { stalled_after_ms: 1000, ..Vitals::default() };
-        let failing = Vitals { has_suspended_schedule: true, ..healthy.clone() };
+        let failing = Vitals { has_failing_schedule: true, ..healthy.clone() };
         let stalled = Vitals { stalled_retries: 1, ..healthy.clone() };
         let assess = |vitals| Assessment { vitals, activity: Default::default(), now_ms: 0, push_problem: None };
 

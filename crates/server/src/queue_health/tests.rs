@@ -327,3 +327,16 @@ fn a_rate_limited_backlog_is_stalled_only_if_it_does_not_drain() {
     scenario.run(Operation::Pause(true));
     assert_eq!(scenario.verdict(), (QueueStatus::Paused, WaitCause::Paused));
 }
+
+#[test]
+fn a_large_burst_does_not_hide_that_the_workers_have_stopped() {
+    let rate_limit = Some(RateLimit { count: 1000, interval_ms: 24 * 60 * MINUTE_MS, burst: 1000 });
+    let mut scenario = Scenario::after(QueueSettings { rate_limit, ..QueueSettings::default() }, &[PUBLISH; 60]);
+    for _ in 0..50 {
+        scenario.run(Operation::Receive);
+        scenario.run(Operation::Ack);
+    }
+
+    scenario.run(Operation::Wait(LIMIT_MS));
+    assert_eq!(scenario.verdict(), (QueueStatus::Stalled, WaitCause::NoConsumers));
+}
