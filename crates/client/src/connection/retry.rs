@@ -176,6 +176,7 @@ impl Core {
 
         let mut backoff = Backoff::default();
         let mut repeated = false;
+        let mut last = AttemptError::default();
         loop {
             let (reason, hint) = match self.attempt(policy, request(), deadline + policy.transfer_grace).await {
                 Attempt::Answered(result) => return Outcome { result, repeated },
@@ -188,9 +189,10 @@ impl Core {
                     (reason, hint)
                 }
             };
+            last.update(reason);
             let delay = backoff.next_delay(hint);
             if Instant::now() + delay >= deadline {
-                return Outcome { result: Err(self.deadline_error(repeated, reason)), repeated };
+                return Outcome { result: Err(self.deadline_error(repeated, last)), repeated };
             }
             tokio::time::sleep(delay).await;
         }

@@ -172,11 +172,12 @@ impl Driver {
         let deadline = self.core.options.retry_deadline;
         let mut perhaps_attached = false;
         let mut warn_after = FIRST_WARNING;
+        let mut reason = AttemptError::default();
         loop {
             let attempt = self.attach().await;
             let queue = self.attachment.queue.as_str();
             let outage = started.elapsed();
-            let (sent, reason, hint) = match attempt {
+            let (sent, failure, hint) = match attempt {
                 Ok(stream) => {
                     if warn_after > FIRST_WARNING {
                         tracing::info!(queue, outage_s = outage.as_secs(), "consumer reconnected");
@@ -187,6 +188,7 @@ impl Driver {
                 Err(Failure::Transient { sent, reason, hint }) => (sent, reason, hint),
             };
             perhaps_attached |= sent;
+            reason.update(failure);
             let delay = self.backoff.next_delay(hint.or((outage >= deadline).then_some(OUTAGE_DELAY)));
             if has_deadline && outage + delay >= deadline {
                 return Err(self.core.deadline_error(perhaps_attached, reason));

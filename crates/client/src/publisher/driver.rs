@@ -142,7 +142,7 @@ impl Driver {
     /// Records why the last attempt failed, so that timeout errors can include the reason. For out-of-capacity errors,
     /// use `set_exhausted` instead.
     fn failed_with(&mut self, reason: impl Into<AttemptError>) {
-        self.reason = reason.into();
+        self.reason.update(reason.into());
         self.set_exhausted(None);
     }
 
