@@ -43,8 +43,8 @@ async fn commands_work_through_a_follower_that_does_not_host_the_namespace() {
     assert!(error.to_string().contains("no member has the client address"), "{error}");
 
     for namespace in ["default", "shop"] {
-        for command in ["status", "digest", "snapshot", "scrub"] {
-            let printed = shell.run_ok(&format!("cluster {command} --namespace {namespace}")).await;
+        for command in ["status", "cluster digest", "cluster snapshot", "cluster scrub"] {
+            let printed = shell.run_ok(&format!("{command} --namespace {namespace}")).await;
             assert!(!printed.contains("unreachable"), "{printed}");
         }
     }

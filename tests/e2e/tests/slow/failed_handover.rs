@@ -79,7 +79,7 @@ async fn a_namespace_with_two_live_voters_keeps_its_leader_if_the_successor_lose
             .serve_with_incoming_shutdown(FailingSuccessor(asked), incoming, async { drop(stopped.await) }),
     );
     tokio::select! {
-        outcome = shop.transfer_leader(Some(successor.id())) => panic!("no transfer request arrived: {outcome:?}"),
+        outcome = shop.transfer_leader(None) => panic!("no transfer request arrived: {outcome:?}"),
         asked = was_asked.recv() => asked.unwrap(),
     }
     drop(stop);
