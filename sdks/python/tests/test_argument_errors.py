@@ -5,9 +5,9 @@ from datetime import UTC, datetime, timedelta
 
 import grpc
 import pytest
-from dwell.v1 import errors_pb2
 
 import dwell
+from dwell.v1 import errors_pb2
 from dwell.wire.status import from_failure, from_status
 
 _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [

@@ -2,7 +2,6 @@
 
 from dwell.v1.messages_pb2 import PublishRequest, ReceiveRequest
 from dwell.v1.methods import PUBLISH, RECEIVE
-
 from dwell.wire.cluster import attempt_timeout_s
 
 

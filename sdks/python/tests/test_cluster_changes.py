@@ -7,12 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from dwell.v1.messages_pb2 import PUBLISH_OUTCOME_STORED, PublishRequest, PublishResponse, PublishResult
-from dwell.v1.methods import PUBLISH
 from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
 import dwell
+from dwell.v1.messages_pb2 import PUBLISH_OUTCOME_STORED, PublishRequest, PublishResponse, PublishResult
+from dwell.v1.methods import PUBLISH
 from dwell.wire.channels import open_channel
 
 

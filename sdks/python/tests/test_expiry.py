@@ -1,12 +1,12 @@
 from datetime import timedelta
 
 import pytest
-from dwell.v1.messages_pb2 import PublishRequest
-from dwell.v1.methods import PUBLISH
 
 import dwell
 from dwell.outgoing import outgoing
 from dwell.testing import TestServer
+from dwell.v1.messages_pb2 import PublishRequest
+from dwell.v1.methods import PUBLISH
 from dwell.wire.cluster import Idempotency
 
 

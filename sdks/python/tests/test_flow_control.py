@@ -2,8 +2,8 @@ import math
 import time
 
 import pytest
-from dwell.v1.message_pb2 import Delivery
 
+from dwell.v1.message_pb2 import Delivery
 from dwell.wire.delivery_buffer import DeliveryBuffer
 from dwell.wire.demand_window import DemandWindow
 from dwell.wire.flow_control import FlowControl

@@ -5,11 +5,11 @@ from typing import Any
 
 import grpc
 import pytest
-from dwell.v1 import errors_pb2, inventory_pb2
-from dwell.v1.methods import MUTATE_BATCH, PUBLISH, RECALL, TRANSACT
 
 import dwell
 import dwell.aio
+from dwell.v1 import errors_pb2, inventory_pb2
+from dwell.v1.methods import MUTATE_BATCH, PUBLISH, RECALL, TRANSACT
 from dwell.wire.cluster import Cluster
 from dwell.wire.failures import Failure
 

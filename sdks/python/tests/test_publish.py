@@ -5,9 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from dwell.v1 import messages_pb2
 
 import dwell
+from dwell.v1 import messages_pb2
 
 
 def received(queue: dwell.Queue) -> dwell.Message:
