@@ -50,7 +50,7 @@ test("an engineer learns why each queue is late", async ({ page, cluster, broker
 
   await page.goto("/queues/orders");
   await expect(page.getByRole("alert")).toContainText(
-    /Group customer-42 is blocked by message \d+, which awaits a retry/,
+    /Group customer-42 is blocked by message \d+, which is snoozed or awaits a retry/,
   );
   await ui.link("Open the blocking message").click();
   await ui.act("Recall");
