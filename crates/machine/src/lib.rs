@@ -15,7 +15,8 @@
 //! | `cron` | the cron expression parser |
 //! | `command`, `record`, `reply` | the data in log entries, in rows, and in replies and effects |
 //! | `store` | the [`Store`] trait, tables, keys and values |
-//! | `recurrence` | due times of schedules, and time zones |
+//! | `time_zones` | the time zone database |
+//! | `recurrence` | due times of schedules |
 //! | `routing` | matching messages against an exchange's bindings |
 //! | `state` | components with private state: timers, leases, consumers, queues, schedules and so on |
 //! | `apply` | command handlers, which coordinate the components |
@@ -34,6 +35,7 @@ mod refusal;
 mod effect;
 mod reply;
 mod store;
+mod time_zones;
 mod recurrence;
 mod routing;
 mod state;
@@ -83,7 +85,6 @@ pub use record::{
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::periods::{CalendarUnit, Periods, PeriodsError};
-pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};
 pub use recurrence::{meets_transition, preview};
 pub use refusal::Refusal;
 pub use reply::{
@@ -104,3 +105,4 @@ pub use store::sorted_map::SortedMap;
 pub use store::table::Table;
 pub use store::traits::{Store, StoreRead};
 pub use store::value::Value;
+pub use time_zones::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};

@@ -4,9 +4,7 @@
 //! reading a clock. Each replica computes due times independently, so the results must depend only on the schedule's
 //! definition and the active tzdb version.
 
-mod time_zone;
-pub(crate) mod tzdb;
-mod calendar;
+mod cron_rule;
 mod calendar_interval;
 pub(crate) mod description;
 pub(crate) mod periods;
@@ -15,10 +13,9 @@ use crate::command::{Cron, Pattern, Recurrence, ScheduleDefinition};
 use crate::cron::{RecurrenceError, parse_times};
 use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
 use crate::refusal::Refusal;
-use calendar::Calendar;
+use crate::time_zones::TimeZoneDatabase;
 use calendar_interval::Series;
-
-pub(crate) use tzdb::{TimeZoneDatabase, is_newer};
+use cron_rule::CronRule;
 
 /// A validated and parsed recurrence.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +25,7 @@ pub struct Timetable {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Rule {
-    Cron(Box<Calendar>),
+    Cron(Box<CronRule>),
     Interval {
         every_ms: u64,
         /// The offset of the due times within the interval, equal to `due_ms % every_ms`.
@@ -43,7 +40,7 @@ impl Timetable {
     pub fn new(recurrence: &Recurrence, zones: &TimeZoneDatabase) -> Result<Timetable, RecurrenceError> {
         let rule = match &recurrence.pattern {
             None => return Err(RecurrenceError::Empty),
-            Some(Pattern::Cron(cron)) => Rule::Cron(Box::new(Calendar::new(cron, zones)?)),
+            Some(Pattern::Cron(cron)) => Rule::Cron(Box::new(CronRule::new(cron, zones)?)),
             Some(Pattern::Interval(interval)) => {
                 let every_ms = interval.every_ms;
                 if every_ms < INTERVAL_MS_MIN {
@@ -65,7 +62,7 @@ impl Timetable {
     /// within 100 years.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
         match &self.rule {
-            Rule::Cron(calendar) => calendar.next_after(after_ms),
+            Rule::Cron(rule) => rule.next_after(after_ms),
             Rule::Interval { every_ms, phase_ms } => {
                 let passed_ms = after_ms % every_ms;
                 let left_ms =
@@ -81,10 +78,10 @@ impl Timetable {
     /// first due time after the returned time.
     ///
     /// `before` is the old database, and `due_ms` is the next due time that was computed from it. See
-    /// `Calendar::resumes_after`.
+    /// `CronRule::resumes_after`.
     pub fn resumes_after(&self, recurrence: &Recurrence, before: &TimeZoneDatabase, due_ms: u64, now_ms: u64) -> u64 {
         match (&self.rule, recurrence.time_zone().and_then(|name| before.zone(name))) {
-            (Rule::Cron(calendar), Some(zone)) => calendar.resumes_after(zone, due_ms, now_ms),
+            (Rule::Cron(rule), Some(zone)) => rule.resumes_after(zone, due_ms, now_ms),
             (Rule::CalendarInterval(series), Some(zone)) => series.resumes_after(zone, due_ms).unwrap_or(now_ms),
             _ => now_ms,
         }

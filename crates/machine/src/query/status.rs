@@ -8,8 +8,8 @@ use crate::apply::admin::cluster_time;
 use crate::apply::storage_limits;
 use crate::command::{ConsoleSessionsById, Policy, QueueType, StorageLimits, TimeZoneSource};
 use crate::record::{MovedSchedule, TimeZonesRecord, UserRecord};
-use crate::recurrence::TimeZoneDatabase;
 use crate::state::Catalog;
+use crate::time_zones::TimeZoneDatabase;
 
 /// The combined resource usage of all queues in a namespace. It is used to enforce the namespace's quotas.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -6,10 +6,10 @@
 
 use jiff::Span;
 
-use super::time_zone::{Occurrence, Zone, civil};
-use super::tzdb::TimeZoneDatabase;
 use crate::command::CalendarInterval;
 use crate::cron::RecurrenceError;
+use crate::time_zones::TimeZoneDatabase;
+use crate::time_zones::zone::{Occurrence, Zone, civil};
 
 const DAY_S: i64 = 24 * 3600;
 /// The mean length of a month in the Gregorian calendar.

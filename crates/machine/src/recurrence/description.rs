@@ -1,8 +1,8 @@
 //! Describes schedules in English, so that users can check that a definition means what they intended.
 
-use super::time_zone::civil;
 use crate::command::{CalendarInterval, Pattern, ScheduleDefinition};
 use crate::cron::describe_cron;
+use crate::time_zones::zone::civil;
 
 /// Returns a description of a schedule's recurrence, firing limit and overlap policy. The text is never empty, and may
 /// change between releases.

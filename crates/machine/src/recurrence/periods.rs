@@ -3,9 +3,9 @@
 use std::iter::successors;
 use std::ops::Range;
 
-use super::time_zone::{Occurrence, Zone, civil};
-use super::tzdb::TimeZoneDatabase;
 use crate::limits::TIMELINE_BUCKETS_MAX;
+use crate::time_zones::TimeZoneDatabase;
+use crate::time_zones::zone::{Occurrence, Zone, civil};
 
 const MINUTE_S: i64 = 60;
 const HOUR_S: i64 = 60 * MINUTE_S;

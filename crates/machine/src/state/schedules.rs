@@ -15,9 +15,9 @@ use super::user_quotas::{Resource, UserQuotas};
 use crate::command::{DeclareSchedule, Owner, Suspension};
 use crate::limits::SCHEDULE_KEPT_MS;
 use crate::record::{MovedSchedule, ScheduleRecord};
-use crate::recurrence::TimeZoneDatabase;
 use crate::refusal::Refusal;
 use crate::store::{Store, Table, Timer, TimerKind, key};
+use crate::time_zones::TimeZoneDatabase;
 
 /// A set of `(target queue, schedule ID)` pairs. The queue is `None` if the schedule publishes to an exchange.
 type TargetIndex = BTreeSet<(Option<String>, u64)>;

@@ -7,11 +7,11 @@ use crate::apply::step::Step;
 use crate::command::{RenewTimeZones, TimeZoneSource};
 use crate::limits::MOVED_SCHEDULES_MAX;
 use crate::record::TimeZonesRecord;
-use crate::recurrence::{TimeZoneDatabase, is_newer};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::state::ScheduleHandler;
 use crate::store::Store;
+use crate::time_zones::{TimeZoneDatabase, is_newer};
 
 /// Validates and installs a time zone database, and recomputes the due times of the affected schedules.
 #[cold]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::record::TimeZonesRecord;
-use crate::recurrence::{TimeZoneDatabase, is_newer};
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, WriteExt, corrupt, key};
+use crate::time_zones::{TimeZoneDatabase, is_newer};
 
 /// The active time zone database, and the update that installed it.
 #[derive(Debug)]

@@ -8,9 +8,10 @@ use crate::limits::{
     SCHEDULE_KEPT_MS, TARGETS_MAX,
 };
 use crate::record::{FiringProblem, FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
-use crate::recurrence::{TimeZoneDatabase, Timetable, jitter, next_due, parse_timetable};
+use crate::recurrence::{Timetable, jitter, next_due, parse_timetable};
 use crate::state::clock::Clock;
 use crate::store::{Store, Table, WriteExt, key};
+use crate::time_zones::TimeZoneDatabase;
 
 /// The maximum number of messages that are tracked for the overlap policy. Repeated manual triggers could otherwise
 /// grow a schedule's record without bound.

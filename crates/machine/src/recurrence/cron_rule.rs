@@ -16,10 +16,10 @@
 
 use jiff::civil::Date;
 
-use super::time_zone::{Occurrence, Zone, civil};
-use super::tzdb::TimeZoneDatabase;
 use crate::command::Cron;
 use crate::cron::{RecurrenceError, Times, parse_times};
+use crate::time_zones::TimeZoneDatabase;
+use crate::time_zones::zone::{Occurrence, Zone, civil};
 
 /// The number of years to search for a match. The rarest dates, such as a fifth Monday in February, recur within 40
 /// years.
@@ -31,7 +31,7 @@ const DAY_S: i64 = 24 * 3600;
 ///
 /// Instants and local times are in seconds, as in [`Zone`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Calendar {
+pub(super) struct CronRule {
     zone: Zone,
     seconds: u64,
     minutes: u64,
@@ -44,16 +44,16 @@ pub(super) struct Calendar {
     any_hour: bool,
 }
 
-impl Calendar {
-    pub fn new(cron: &Cron, zones: &TimeZoneDatabase) -> Result<Calendar, RecurrenceError> {
+impl CronRule {
+    pub fn new(cron: &Cron, zones: &TimeZoneDatabase) -> Result<CronRule, RecurrenceError> {
         let Times { seconds, minutes, hours, months, days, any_hour } = parse_times(cron.grammar, &cron.expression)?;
         let unknown = || RecurrenceError::TimeZone { name: cron.time_zone.clone() };
         let zone = zones.zone(&cron.time_zone).ok_or_else(unknown)?.clone();
-        let calendar = Calendar { zone, seconds, minutes, hours, months, days, any_hour };
+        let rule = CronRule { zone, seconds, minutes, hours, months, days, any_hour };
         // The search spans 100 years, which covers every combination of date and weekday. If the expression has no
         // match in that period, it can never match.
-        calendar.first_wall_at(0).ok_or(RecurrenceError::ExpressionNever)?;
-        Ok(calendar)
+        rule.first_wall_at(0).ok_or(RecurrenceError::ExpressionNever)?;
+        Ok(rule)
     }
 
     /// Returns the first due time after `after_ms`.
@@ -186,12 +186,12 @@ mod tests {
     use crate::cron::oracle::parse;
     use crate::{build_tzdb_version, bundled_tzdb_update};
 
-    fn calendar_by(zones: &TimeZoneDatabase, expression: &str, zone: &str) -> Calendar {
-        Calendar::new(&Cron::new(expression, zone).unwrap(), zones).unwrap()
+    fn rule_by(zones: &TimeZoneDatabase, expression: &str, zone: &str) -> CronRule {
+        CronRule::new(&Cron::new(expression, zone).unwrap(), zones).unwrap()
     }
 
-    fn calendar(expression: &str, zone: &str) -> Calendar {
-        calendar_by(&TimeZoneDatabase::original(), expression, zone)
+    fn rule(expression: &str, zone: &str) -> CronRule {
+        rule_by(&TimeZoneDatabase::original(), expression, zone)
     }
 
     fn newest() -> TimeZoneDatabase {
@@ -203,14 +203,14 @@ mod tests {
     }
 
     /// Returns the due times strictly between `from` and `to`, formatted as local day, time and UTC offset.
-    fn due_by(calendar: &Calendar, from: &str, to: &str) -> Vec<String> {
+    fn due_by(rule: &CronRule, from: &str, to: &str) -> Vec<String> {
         let mut found = Vec::new();
         let mut after = instant(from);
-        while let Some(due) = calendar.next_after(after).filter(|due| *due < instant(to)) {
+        while let Some(due) = rule.next_after(after).filter(|due| *due < instant(to)) {
             assert!(due > after, "{due} does not come after {after}");
             let at = due as i64 / 1000;
-            let wall = civil(calendar.zone.wall_at(at)).unwrap();
-            let offset = calendar.zone.offset_at(at) / 60;
+            let wall = civil(rule.zone.wall_at(at)).unwrap();
+            let offset = rule.zone.offset_at(at) / 60;
             let sign = if offset < 0 { '-' } else { '+' };
             let offset = format!("{sign}{:02}:{:02}", offset.abs() / 60, offset.abs() % 60);
             found.push(format!("{:02} {} {offset}", wall.day(), wall.time()).replace(":00 ", " "));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     fn due(expression: &str, zone: &str, from: &str, to: &str) -> Vec<String> {
-        due_by(&calendar(expression, zone), from, to)
+        due_by(&rule(expression, zone), from, to)
     }
 
     fn vienna_spring(expression: &str) -> Vec<String> {
@@ -291,11 +291,11 @@ mod tests {
         let autumn = ["26 01:30 +02:00", "26 02:30 +02:00", "26 02:30 +01:00", "26 03:30 +01:00"];
         assert_eq!(vienna_autumn("30 * * * *"), autumn);
         assert_eq!(vienna_autumn("0 */2 * * *"), ["26 02:00 +02:00", "26 02:00 +01:00", "26 04:00 +01:00"]);
-        let calendar = calendar("*/15 * * * *", "Europe/Vienna");
+        let rule = rule("*/15 * * * *", "Europe/Vienna");
         for start in [instant("2025-03-29T20:00:00Z"), instant("2025-10-25T20:00:00Z")] {
             for quarter in 0..40 {
                 let after = start + quarter * 900_000;
-                assert_eq!(calendar.next_after(after), Some(after + 900_000));
+                assert_eq!(rule.next_after(after), Some(after + 900_000));
             }
         }
         let howe = due("*/20 * * * *", "Australia/Lord_Howe", "2025-04-05T14:35:00Z", "2025-04-05T15:35:00Z");
@@ -325,9 +325,9 @@ mod tests {
 
     #[test]
     fn rare_days_are_found_and_out_of_range_times_return_none() {
-        let leap = calendar("0 0 29 2 *", "UTC");
+        let leap = rule("0 0 29 2 *", "UTC");
         assert_eq!(leap.next_after(instant("2096-02-29T00:00:00Z")), Some(instant("2104-02-29T00:00:00Z")));
-        let monday = calendar("0 0 * 2 MON#5", "UTC");
+        let monday = rule("0 0 * 2 MON#5", "UTC");
         assert_eq!(monday.next_after(instant("2072-02-29T00:00:00Z")), Some(instant("2112-02-29T00:00:00Z")));
         for after in [u64::MAX, i64::MAX as u64, instant("9999-12-30T21:59:59Z") + 1000] {
             assert_eq!(leap.next_after(after), None);
@@ -378,17 +378,17 @@ mod tests {
         (from..to).step_by(60_000).filter(is_due).collect()
     }
 
-    fn check_against_all(calendar: &Calendar, expression: &str, change: u64, starts: &[(i64, bool)]) {
+    fn check_against_all(rule: &CronRule, expression: &str, change: u64, starts: &[(i64, bool)]) {
         let day = 86_400_000;
-        let all = all_due(expression, &calendar.zone, change - 2 * day, change + 2 * day);
+        let all = all_due(expression, &rule.zone, change - 2 * day, change + 2 * day);
         for (start, whole) in starts {
             let start = change.checked_add_signed(if *whole { start / 60_000 * 60_000 } else { *start }).unwrap();
             let expected = all.iter().find(|due| **due > start).copied();
-            let found = calendar.next_after(start).filter(|due| *due < change + 2 * day);
+            let found = rule.next_after(start).filter(|due| *due < change + 2 * day);
             assert_eq!(found, expected, "{expression} after {start}");
         }
         let first = all.first().copied();
-        let found = std::iter::successors(first, |due| calendar.next_after(*due)).take(all.len());
+        let found = std::iter::successors(first, |due| rule.next_after(*due)).take(all.len());
         assert_eq!(found.collect::<Vec<_>>(), all);
     }
 
@@ -441,8 +441,8 @@ mod tests {
     fn the_bundled_tzdb_has_the_new_rules_of_changed_zones() {
         let zones = newest();
         let at_nine = |zone: &str| {
-            let calendar = calendar_by(&zones, "0 9 * * *", zone);
-            calendar.next_after(instant("2027-01-04T00:00:00Z")).unwrap() - instant("2027-01-04T00:00:00Z")
+            let rule = rule_by(&zones, "0 9 * * *", zone);
+            rule.next_after(instant("2027-01-04T00:00:00Z")).unwrap() - instant("2027-01-04T00:00:00Z")
         };
         let hours =
             ["America/Vancouver", "Africa/Casablanca", "America/Edmonton", "America/Winnipeg", "America/Havana"]
@@ -469,7 +469,7 @@ mod tests {
         ) {
             let (zone, change) = change;
             let zones = if renewed { &newest() } else { &*TimeZoneDatabase::original() };
-            check_against_all(&calendar_by(zones, &expression, zone), &expression, instant(change), &starts);
+            check_against_all(&rule_by(zones, &expression, zone), &expression, instant(change), &starts);
         }
 
         #[test]
@@ -477,7 +477,7 @@ mod tests {
             expression in expression(), (zone, change) in changed_zones(), starts in starts(), renewed: bool,
         ) {
             let zones = if renewed { &newest() } else { &*TimeZoneDatabase::original() };
-            check_against_all(&calendar_by(zones, &expression, zone), &expression, change, &starts);
+            check_against_all(&rule_by(zones, &expression, zone), &expression, change, &starts);
         }
 
         #[test]
@@ -485,8 +485,8 @@ mod tests {
             expression in expression(), (zone, change) in changed_zones(), start in -36 * 60i64..36 * 60,
         ) {
             let now = change.checked_add_signed(start * 60_000).unwrap();
-            let before = calendar(&expression, zone);
-            let after = calendar_by(&newest(), &expression, zone);
+            let before = rule(&expression, zone);
+            let after = rule_by(&newest(), &expression, zone);
             let waited_for = before.next_after(now).unwrap();
             let resumed = after.next_after(after.resumes_after(&before.zone, waited_for, now)).unwrap();
             let expected = if before.any_hour {

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
-use super::time_zone::Zone;
+use super::zone::Zone;
 use crate::command::{RenewTimeZones, TimeZoneRules, TimeZoneSource};
 use crate::limits::{TZDB_VERSION_BYTES_MAX, ZONE_NAME_BYTES_MAX, ZONES_BYTES_MAX, ZONES_MAX};
 
