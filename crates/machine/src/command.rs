@@ -4,6 +4,7 @@
 //! are never reused. Each log entry holds a format version followed by one [`Batch`].
 
 mod cluster;
+mod calendar;
 mod consumer;
 mod message;
 mod exchange;
@@ -34,6 +35,7 @@ mod batch;
 
 pub use amqp::*;
 pub use batch::*;
+pub use calendar::*;
 pub use cluster::*;
 pub use compact::*;
 pub use console_session::*;

@@ -16,6 +16,7 @@
 //! | `command`, `record`, `reply` | the data in log entries, in rows, and in replies and effects |
 //! | `store` | the [`Store`] trait, tables, keys and values |
 //! | `time_zones` | the time zone database |
+//! | `calendar` | opening hours, working time and working days |
 //! | `recurrence` | due times of schedules |
 //! | `routing` | matching messages against an exchange's bindings |
 //! | `state` | components with private state: timers, leases, consumers, queues, schedules and so on |
@@ -36,6 +37,7 @@ mod effect;
 mod reply;
 mod store;
 mod time_zones;
+mod calendar;
 mod recurrence;
 mod routing;
 mod state;
@@ -43,6 +45,7 @@ mod apply;
 mod restore;
 mod query;
 
+pub use calendar::{Calendar, CalendarError, CoverageWarning, InvalidCalendar, WorkingDelay, ZonedCalendar};
 pub use command::*;
 pub use cron::describe_cron;
 pub use cron::dialect::{CronDialect, CronTranslation};

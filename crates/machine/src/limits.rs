@@ -215,6 +215,18 @@ pub const FIRINGS_STEP_MAX: usize = 100;
 pub const INTERVAL_DAYS_MAX: u32 = 3650;
 /// Maximum length of a calendar interval in months.
 pub const INTERVAL_MONTHS_MAX: u32 = 120;
+/// Maximum number of calendars per namespace. Calendars are held in memory.
+pub const CALENDARS_MAX: usize = 1000;
+/// Maximum number of weekly periods per calendar.
+pub const WEEKLY_PERIODS_MAX: usize = 50;
+/// Maximum number of date entries per calendar.
+pub const DATE_ENTRIES_MAX: usize = 2000;
+/// Maximum number of periods in one date entry of a calendar.
+pub const DATE_PERIODS_MAX: usize = 8;
+/// Maximum number of working days in a delay. The result must also be within [`HORIZON_MS`].
+pub const WORKING_DAYS_MAX: u32 = 3650;
+/// Time before the end of a calendar's last covered year at which it starts to show a warning.
+pub const COVERAGE_WARNING_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 /// Minimum priority aging interval. A waiting message gains one priority level per interval.
 pub const AGING_MS_MIN: u64 = 100;
 /// Maximum number of names in a time zone database.

@@ -107,6 +107,13 @@ impl Zone {
         instant.saturating_add(self.offset_at(instant))
     }
 
+    /// Returns the first transition after an instant, if there is one. A transition may keep the UTC offset.
+    pub fn next_transition(&self, instant: i64) -> Option<i64> {
+        let next = self.rules.following(Timestamp::from_second(instant).ok()?).next()?;
+        // Without a rule for later times, jiff-core 1.0.1 yields a zone's last transition even after it has passed.
+        Some(next.timestamp().as_second()).filter(|at| *at > instant)
+    }
+
     /// Returns the instants at which a local time occurs, or `None` if the time is after the year 9999.
     pub fn when(&self, wall: i64) -> Option<Occurrence> {
         let at = |offset: Offset| wall - i64::from(offset.seconds());

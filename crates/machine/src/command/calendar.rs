@@ -1,0 +1,108 @@
+//! Commands for calendars.
+
+/// A command that creates a calendar. If the calendar already exists, the outcome depends on `version`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DeclareCalendar {
+    /// The calendar's name.
+    #[prost(string, tag = "1")]
+    pub calendar: String,
+    /// The calendar's definition, with defaults filled in.
+    #[prost(message, required, tag = "2")]
+    pub definition: CalendarDefinition,
+    /// The version of the declaration. A higher version than the calendar's updates it, a lower one has no effect, and
+    /// the same one must have the same definition.
+    #[prost(uint32, tag = "3")]
+    pub version: u32,
+    /// The user who declares the calendar, or empty if authentication is disabled.
+    #[prost(string, tag = "4")]
+    pub owner: String,
+}
+
+/// A command that deletes a calendar, unless a queue or a schedule names it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DeleteCalendar {
+    /// The calendar's name.
+    #[prost(string, tag = "1")]
+    pub calendar: String,
+}
+
+/// The times at which a calendar is open.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct CalendarDefinition {
+    /// The IANA time zone name, such as `Europe/Vienna`.
+    #[prost(string, tag = "1")]
+    pub time_zone: String,
+    /// The periods of a normal week. They may overlap.
+    #[prost(message, repeated, tag = "2")]
+    pub weekly: Vec<WeeklyPeriod>,
+    /// The dates that have other hours.
+    #[prost(message, repeated, tag = "3")]
+    pub dates: Vec<DateEntry>,
+    /// The last year for which `dates` is complete, or 0 if it never runs out.
+    #[prost(uint32, tag = "4")]
+    pub last_year_covered: u32,
+}
+
+/// A period that starts on the same days of every week.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct WeeklyPeriod {
+    /// The days on which the period starts, from 1 (Monday) to 7 (Sunday).
+    #[prost(int32, repeated, tag = "1")]
+    pub days: Vec<i32>,
+    /// The opening time, as `HH:MM`.
+    #[prost(string, tag = "2")]
+    pub start: String,
+    /// The closing time, as `HH:MM` up to `24:00`. If it is before `start`, it is on the next day.
+    #[prost(string, tag = "3")]
+    pub end: String,
+}
+
+/// The hours of one date, which replace the weekly ones from 00:00 to 24:00.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct DateEntry {
+    /// The date, as `YYYY-MM-DD`.
+    #[prost(string, tag = "1")]
+    pub date: String,
+    /// The open periods. A holiday has none.
+    #[prost(message, repeated, tag = "2")]
+    pub periods: Vec<DatePeriod>,
+    /// A label for people, such as the name of the holiday.
+    #[prost(string, tag = "3")]
+    pub name: String,
+}
+
+/// A period within one date.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct DatePeriod {
+    /// The opening time, as `HH:MM`.
+    #[prost(string, tag = "1")]
+    pub start: String,
+    /// The closing time, as `HH:MM` up to `24:00`.
+    #[prost(string, tag = "2")]
+    pub end: String,
+}
+
+impl CalendarDefinition {
+    /// Sorts every list, so that declarations that differ only in order are equal.
+    pub fn normalize(&mut self) {
+        for period in &mut self.weekly {
+            period.days.sort_unstable();
+            period.days.dedup();
+        }
+        self.weekly.sort();
+
+        for entry in &mut self.dates {
+            entry.periods.sort();
+        }
+        self.dates.sort();
+    }
+
+    /// Estimates the memory use of the definition and its compiled form in bytes, excluding the fixed overhead.
+    pub fn memory_bytes(&self) -> usize {
+        const ITEM_BYTES: usize = 256;
+
+        let periods: usize = self.dates.iter().map(|entry| entry.periods.len()).sum();
+        let names: usize = self.dates.iter().map(|entry| entry.name.len()).sum();
+        (self.weekly.len() + self.dates.len() + periods) * ITEM_BYTES + names
+    }
+}
