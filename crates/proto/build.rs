@@ -24,6 +24,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dwell/v1/policies.proto",
         "dwell/v1/inventory.proto",
         "dwell/v1/schedules.proto",
+        "dwell/v1/calendars.proto",
         "dwell/v1/outboxes.proto",
         "dwell/v1/time_zones.proto",
         "dwell/v1/cluster.proto",
@@ -43,6 +44,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("operations.rs"), operations_macro(&descriptors))?;
     let mut types = tonic_prost_build::Config::new();
     types.enable_type_names();
+    // Most messages have no calendar, and should not pay for its size.
+    types.boxed(".dwell.v1.PublishMessage.calendar");
     types.skip_debug([".dwell.v1.PushSettings", ".dwell.v1.DeclareQueueResponse", ".dwell.v1.UpdateQueueResponse"]);
     tonic_prost_build::configure()
         .codec_path("crate::request::RequestCodec")

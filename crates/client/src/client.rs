@@ -1,6 +1,7 @@
 //! The `Client` type and its queue and message operations. Other operations are implemented in submodules.
 
 pub(crate) mod backup;
+pub(crate) mod calendars;
 pub(crate) mod cluster;
 pub(crate) mod exchanges;
 pub(crate) mod incomplete_reads;

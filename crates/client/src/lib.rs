@@ -105,6 +105,10 @@ pub use dwell_proto::v1::{
     ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, SearchProgress, StoredMessage, TimeZoneRules,
     TimeZoneSource, User, binding::Destination, clock_status, schedule_definition::Recurrence,
 };
+pub use dwell_proto::v1::{
+    Calendar, CalendarDefinition, CalendarTiming, DateEntry, DatePeriod, GetCalendarResponse as CalendarReport,
+    Opening, PreviewCalendarRequest, PreviewCalendarResponse as CalendarPreview, Weekday, WeeklyPeriod, WhenClosed,
+};
 pub use dwell_proto::v1::{CalendarUnit, GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
 pub use dwell_proto::v1::{ClientConnection, ClientProtocol};
 pub use dwell_proto::v1::{ClusterHealth, NamespaceAtRisk, cluster_health};

@@ -17,6 +17,7 @@ pub(crate) mod publish;
 mod mutation;
 pub(crate) mod storage_limits;
 mod schedule;
+mod calendar;
 mod suspension;
 mod outbox;
 pub(crate) mod admin;
@@ -117,6 +118,8 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::DeclareSchedule(command) => schedule::declare(step, *command),
         Command::DeleteSchedule(command) => schedule::delete(step, &command),
         Command::ControlSchedule(command) => schedule::control(step, &command),
+        Command::DeclareCalendar(command) => calendar::declare(step, *command),
+        Command::DeleteCalendar(command) => calendar::delete(step, command),
         Command::SetSuspension(command) => Ok(suspension::set(step, &command)),
         Command::HoldPush(command) => Ok(topology::push::hold(step, &command)),
         Command::FireSchedules(command) => firing::fire_pending(step, command.turn),

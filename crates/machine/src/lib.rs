@@ -56,6 +56,7 @@ pub use effect::{CloseReason, Delivery, Effect, RevokeReason};
 pub use name_pattern::{NamePattern, PatternError};
 pub use query::authorization::RemovedRoute;
 pub use query::browse::{Browse, Page};
+pub use query::calendars::CalendarUsers;
 pub use query::consumers::{ConsumerState, ConsumerView};
 pub use query::delay_queues::DelayQueue;
 pub use query::diagnostics::{DeadEnd, Inspector, Problem};
@@ -82,19 +83,20 @@ pub use query::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, Sc
 pub use query::vitals::{Abandonment, GroupObstacle, LATE_AFTER_MS, Obstacle, Vitals, VitalsScan};
 pub use query::workload::Workload;
 pub use record::{
-    AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition, FiringOutcome,
-    FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom, MovedSchedule,
-    MutationOutcome, NamespaceRecord, OutboxRecord, QueueKind, Totals, UserRecord,
+    AppliedPolicies, CalendarRecord, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition,
+    FiringOutcome, FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom,
+    MovedSchedule, MutationOutcome, NamespaceRecord, OutboxRecord, QueueKind, Totals, UserRecord,
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::periods::{CalendarUnit, Periods, PeriodsError};
 pub use recurrence::{meets_transition, preview};
 pub use refusal::Refusal;
 pub use reply::{
-    Applied, BulkCounts, OriginalState, PublishResult, Released, Reply, RoutedCopy, ScanStart, SettingDifference,
-    Skipped, TimeSet,
+    Applied, BulkCounts, CalendarOutcome, OriginalState, PublishResult, Released, Reply, RoutedCopy, ScanStart,
+    SettingDifference, Skipped, TimeSet,
 };
 pub use restore::{bootstrap_namespace, read_recovery_point_ms, rebootstrap};
+pub use state::calendars::StoredCalendar;
 pub use state::last_failures::LastFailure;
 pub use state::message_records::{read_delivered, read_message};
 pub use state::messages::MessageState;

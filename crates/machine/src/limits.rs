@@ -114,8 +114,8 @@ pub const BYTES_PER_COST_UNIT: usize = 32;
 /// Maximum number of backlogged messages to deliver to consumers while applying one log entry. Each delivery takes
 /// about 2 µs. The remaining messages are delivered on later timer ticks.
 pub const DISPATCHED_MAX: usize = 4000;
-/// The approximate limit on the total memory used by bindings and schedules, in bytes. It covers the keys and headers
-/// of bindings, and the messages and dates of schedules.
+/// The approximate limit on the total memory used by definitions, in bytes. It covers the keys and headers of bindings,
+/// the messages and dates of schedules, and the periods and dates of calendars.
 pub const DEFINITION_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Work budget for routing the messages of one command, in *cost units*. It limits how long routing can block other
 /// commands. One unit is about 100 ns, the time needed to examine one pattern word, binding header or destination.

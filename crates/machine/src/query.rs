@@ -8,6 +8,7 @@ pub(crate) mod schedule_search;
 pub(crate) mod consumers;
 pub(crate) mod push;
 mod outboxes;
+pub(crate) mod calendars;
 pub(crate) mod owned_work;
 pub(crate) mod vitals;
 pub(crate) mod fullness;

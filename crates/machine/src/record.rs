@@ -12,6 +12,7 @@ mod message;
 mod message_id;
 mod lease;
 mod garbage;
+mod calendar;
 mod schedule;
 mod namespace;
 mod outbox;
@@ -24,6 +25,7 @@ mod topology;
 mod user;
 mod time_zones;
 
+pub use calendar::*;
 pub use failure::*;
 pub use history::*;
 pub use message::*;

@@ -103,7 +103,10 @@ pub enum Refusal {
         crate::limits::HELD_SCAN_MAX
     )]
     TooManyHeldWithId { queue: String },
-    #[error("the namespace's bindings and schedules would exceed their memory limit of {} MiB", .limit / (1024 * 1024))]
+    #[error(
+        "the namespace's bindings, schedules and calendars would exceed their memory limit of {} MiB",
+        .limit / (1024 * 1024)
+    )]
     DefinitionsTooLarge { limit: usize },
     #[error(
         "routing limit exceeded: these messages require more than {limit} pattern and header comparisons; publish \
@@ -138,6 +141,22 @@ pub enum Refusal {
     TooManySchedules { limit: usize },
     #[error("{reason}")]
     BadRecurrence { reason: String },
+    #[error("calendar `{calendar}` does not exist")]
+    CalendarNotFound { calendar: String },
+    #[error(
+        "calendar `{calendar}` already exists with version {version} and a different `{field}`; to update it, declare \
+         it with a higher version"
+    )]
+    CalendarDiffers { calendar: String, field: &'static str, version: u32 },
+    #[error(
+        "cannot delete calendar `{calendar}`: {queues} queue(s) and {schedules} schedule(s) use it; change or delete \
+         them first"
+    )]
+    CalendarInUse { calendar: String, queues: usize, schedules: usize },
+    #[error("`{field}` {problem}")]
+    BadCalendar { field: String, problem: String },
+    #[error("the namespace has reached its limit of {limit} calendars; delete a calendar first")]
+    TooManyCalendars { limit: usize },
     #[error("the namespace has reached its limit of {limit} queues")]
     TooManyQueues { limit: usize },
     #[error("the namespace has reached its limit of {limit} push queues; share a queue, or use another namespace")]
@@ -223,6 +242,11 @@ pub enum Refusal {
          change or delete the schedule first"
     )]
     TimeZoneInUse { schedule: String, time_zone: String },
+    #[error(
+        "calendar `{calendar}` uses time zone `{time_zone}`, which is missing from the new time zone database; \
+         change or delete the calendar first"
+    )]
+    TimeZoneInCalendar { calendar: String, time_zone: String },
     #[error("there is no namespace `{namespace}`")]
     NamespaceNotFound { namespace: String },
     #[error("no namespace has group ID {group_id}")]

@@ -158,6 +158,8 @@ pub enum Reply {
         /// `false` if the schedule already existed.
         created: bool,
     },
+    /// The reply to a command that declares a calendar.
+    CalendarDeclared(CalendarOutcome),
     /// The reply to a command that triggers a schedule manually.
     Triggered {
         /// The firing, as recorded in the schedule's history.
@@ -204,6 +206,22 @@ pub enum Reply {
     Done,
     /// The command was refused and changed nothing.
     Refused(Refusal),
+}
+
+/// The effect of a calendar's declaration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CalendarOutcome {
+    /// The calendar was created.
+    Created,
+    /// The calendar had a lower version, and now has the declared one.
+    Updated,
+    /// The calendar already had this version and definition.
+    Unchanged,
+    /// The declaration had no effect, because the calendar has a higher version.
+    Superseded {
+        /// The calendar's version.
+        version: u32,
+    },
 }
 
 /// The counts of one batch of a bulk mutation or move.

@@ -7,6 +7,7 @@ mod clock;
 mod timers;
 pub(crate) mod meta;
 mod user_quotas;
+pub(crate) mod calendars;
 pub(crate) mod shared_bodies;
 mod index_head;
 mod leases;
@@ -41,6 +42,7 @@ use std::sync::Arc;
 use crate::record::{ConsumerRecord, LeaseRunRecord, ScheduleRecord};
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, decode, key, malformed};
 
+pub(crate) use calendars::{Calendars, ChangedCalendars};
 pub(crate) use clock::Clock;
 pub(crate) use consumer::{Availability, Consumer};
 pub(crate) use consumers::{ConsumerHandler, Consumers};
@@ -93,6 +95,7 @@ pub(crate) struct State {
     pub topology: Topology,
     pub policies: Policies,
     pub tzdb: ActiveTzdb,
+    pub calendars: Calendars,
     pub schedules: Schedules,
     pub catalog: Catalog,
     pub users: Users,
@@ -108,6 +111,7 @@ impl State {
         let tzdb = ActiveTzdb::load(store)?;
         let mut queues = Queues::default();
         let mut quotas = UserQuotas::default();
+        let calendars = Calendars::load(store, &mut quotas, tzdb.database())?;
         store.for_each_by_id(Table::Queues, |id, row| {
             queues.insert(&mut quotas, id, row);
             queues.referenced_by(Table::Queues, id)?.garbage.load(store)
@@ -152,6 +156,7 @@ impl State {
             queues,
             consumers,
             tzdb,
+            calendars,
             schedules,
         })
     }

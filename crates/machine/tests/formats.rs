@@ -9,6 +9,7 @@
 //! ```
 
 mod amqp;
+mod calendars;
 mod cluster_time;
 mod consumers;
 mod dead_letters;

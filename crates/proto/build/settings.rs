@@ -77,6 +77,7 @@ fn type_name(field: &FieldDescriptor) -> String {
             "BTreeMap<String, String>"
         }
         Kind::String if field.is_list() => "Vec<String>",
+        Kind::Int64 if field.name().ends_with("_until_ms") => "Timestamp",
         Kind::Int64 if field.name().ends_with("_ms") => "Duration",
         Kind::Bool => "bool",
         Kind::Int32 => "i32",

@@ -46,7 +46,7 @@ impl crate::v1::QueueStatus {
             Self::Failing => Some(1),
             Self::Late => Some(2),
             Self::Paused => Some(3),
-            Self::Waiting | Self::Healthy | Self::Unspecified => None,
+            Self::Closed | Self::Waiting | Self::Healthy | Self::Unspecified => None,
         }
     }
 }

@@ -10,8 +10,8 @@
 //! | `settings_messages` | `QueueSettings` and its messages | `"Doc" Backoff { "Doc" cap = cap_ms: [Option<Duration>]; }` |
 //! | `settings_enums` | The enums in those messages | `"Doc" Overflow;` |
 //!
-//! The calling module supplies the types `Duration` and `BTreeMap`. A message's field is an `Option` unless its comment
-//! starts with "Required."
+//! The calling module supplies the types `Duration`, `Timestamp` (for `*_until_ms`) and `BTreeMap`. A message's field is
+//! an `Option` unless its comment starts with "Required."
 
 use crate::v1::QueueSettings;
 

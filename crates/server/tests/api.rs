@@ -2,6 +2,7 @@
 //! machine.
 
 mod access;
+mod calendars;
 mod cluster;
 mod conflicts;
 mod consume;

@@ -234,7 +234,8 @@ impl Client {
     ) -> Result<v1::DeclareScheduleResponse, Error> {
         let paused = definition.paused;
         let definition = Some(definition.into_proto()?);
-        let message = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None, paused };
+        let message =
+            v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None, paused, version: 0 };
         self.core.call(Policy::DECLARE, message).await.result
     }
 

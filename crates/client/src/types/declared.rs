@@ -8,9 +8,9 @@ use std::fmt;
 pub struct Declared {
     /// `true` if the resource was created, or `false` if it already existed.
     pub created: bool,
-    /// `true` if a queue was updated, or if the declaration raised its [version](crate::QueueSettings::version).
+    /// `true` if a queue was updated, or if the declaration raised the [version](crate::QueueSettings::version).
     pub updated: bool,
-    /// `true` if the declaration had no effect, because the queue has a higher version.
+    /// `true` if the declaration had no effect, because the resource has a higher version.
     pub superseded: bool,
     /// Human-readable warnings about configuration problems that can cause message loss, such as a missing dead-letter
     /// queue or an exchange without bindings. They are not errors, because the missing resources can be declared later.

@@ -1,10 +1,10 @@
 //! Queue settings, rate limits and redelivery backoff.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime as Timestamp};
 
 use dwell_proto::v1;
 
-use crate::types::message::milliseconds;
+use crate::types::message::{milliseconds, since_epoch_ms};
 
 /// Settings for declaring or updating a queue.
 ///
@@ -50,6 +50,12 @@ impl<P> IntoField<Option<P>> for P {
 impl IntoField<i64> for Duration {
     fn into_field(self) -> i64 {
         milliseconds(self)
+    }
+}
+
+impl IntoField<i64> for Timestamp {
+    fn into_field(self) -> i64 {
+        since_epoch_ms(self)
     }
 }
 

@@ -86,6 +86,7 @@ fn weight(command: &Command) -> usize {
         // The number of matching messages is known only at apply time, so assume the maximum.
         Command::MutateMatching(_) | Command::MoveMatching(_) => MUTATE_STEP_MAX * ITEM_WEIGHT,
         Command::DeclareSchedule(declare) => weight_of_messages(std::slice::from_ref(&declare.definition.message)),
+        Command::DeclareCalendar(declare) => ITEM_WEIGHT + declare.definition.memory_bytes(),
         _ => ITEM_WEIGHT,
     }
 }

@@ -77,8 +77,8 @@ struct Reschedule {
 
 pub fn new_time(delay: Option<Duration>, due_at: Option<Timestamp>) -> Result<v1::NewTime> {
     match (delay, due_at) {
-        (Some(delay), None) => Ok(v1::NewTime { visible: Some(Visible::DelayMs(delay.ms())) }),
-        (None, Some(due_at)) => Ok(v1::NewTime { visible: Some(Visible::DueAtMs(due_at.ms())) }),
+        (Some(delay), None) => Ok(v1::NewTime { visible: Some(Visible::DelayMs(delay.ms())), calendar: None }),
+        (None, Some(due_at)) => Ok(v1::NewTime { visible: Some(Visible::DueAtMs(due_at.ms())), calendar: None }),
         _ => Err(Problem::invalid("set either `delay` or `due_at`")),
     }
 }

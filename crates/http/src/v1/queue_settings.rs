@@ -7,7 +7,7 @@ use dwell_proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::json::{Duration, ProtoEnum as _, present, proto_enum};
+use crate::json::{Duration, ProtoEnum as _, Timestamp, present, proto_enum};
 
 /// Returns the name that a field of [`QueueSettings`] has in the protobuf message.
 pub fn proto_field(name: String) -> String {
@@ -57,6 +57,7 @@ field!(Vec<String> => Option<Vec<String>>, present, Option::unwrap_or_default);
 field!(BTreeMap<String, String> => Option<BTreeMap<String, String>>, present, Option::unwrap_or_default);
 field!(i64 => Duration, Duration, Duration::ms);
 field!(i64 => Option<Duration>, Duration::nonzero, |json| json.map_or(0, Duration::ms));
+field!(i64 => Option<Timestamp>, Timestamp::nonzero, |json| json.map_or(0, Timestamp::ms));
 
 macro_rules! enums {
     ($($doc:tt $name:ident;)*) => {$(

@@ -248,7 +248,7 @@ async fn declare_schedule(
 ) -> Result<Declared> {
     let definition = Some(body.try_into()?);
     let if_revision = if_revision.map(|revision| revision.0);
-    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision, paused };
+    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision, paused, version: 0 };
     let v1::DeclareScheduleResponse { created, warnings, .. } = caller.write_idempotent(request).await?;
     Ok(Declared { created, warnings })
 }

@@ -46,6 +46,7 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> App
     } else {
         step.quotas.check(&account, Resource::Schedules, 1)?;
     }
+    step.calendars.check_reference(&command.definition.calendar)?;
     parse_timetable(&command.definition, step.tzdb.database())?;
     pushable::check(step, std::slice::from_ref(&command.definition.message))?;
     step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, command.definition.memory_bytes())?;

@@ -11,9 +11,9 @@ use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::Applied;
 use crate::state::mutation_rules::{Context, Reserved};
 use crate::state::{
-    ActiveTzdb, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex, Leases, Meta,
-    OrderingGroups, Outboxes, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns, RouteCache,
-    ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
+    ActiveTzdb, Calendars, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex,
+    Leases, Meta, OrderingGroups, Outboxes, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns,
+    RouteCache, ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -34,6 +34,7 @@ pub(crate) struct Step<'a, S> {
     pub topology: &'a mut Topology,
     pub policies: &'a mut Policies,
     pub tzdb: &'a mut ActiveTzdb,
+    pub calendars: &'a mut Calendars,
     pub schedules: &'a mut Schedules,
     pub write_grants: &'a mut WriteGrants,
     pub recall_patterns: &'a mut RecallPatterns,
@@ -95,6 +96,7 @@ impl<'a, S> Step<'a, S> {
             topology: &mut state.topology,
             policies: &mut state.policies,
             tzdb: &mut state.tzdb,
+            calendars: &mut state.calendars,
             schedules: &mut state.schedules,
             write_grants: &mut state.write_grants,
             recall_patterns: &mut state.recall_patterns,

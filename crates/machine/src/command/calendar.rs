@@ -97,6 +97,18 @@ impl CalendarDefinition {
         self.dates.sort();
     }
 
+    /// Returns the name of the first field in which two normalized definitions differ.
+    pub(crate) fn first_difference(&self, other: &CalendarDefinition) -> Option<&'static str> {
+        let CalendarDefinition { time_zone, weekly, dates, last_year_covered } = self;
+        let fields = [
+            ("time_zone", *time_zone != other.time_zone),
+            ("weekly", *weekly != other.weekly),
+            ("dates", *dates != other.dates),
+            ("last_year_covered", *last_year_covered != other.last_year_covered),
+        ];
+        fields.into_iter().find_map(|(field, differs)| differs.then_some(field))
+    }
+
     /// Estimates the memory use of the definition and its compiled form in bytes, excluding the fixed overhead.
     pub fn memory_bytes(&self) -> usize {
         const ITEM_BYTES: usize = 256;

@@ -1,5 +1,6 @@
 //! The enum of all commands.
 
+use super::calendar::{DeclareCalendar, DeleteCalendar};
 use super::cluster::{AdvanceIds, Identify};
 use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSessions};
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
@@ -146,6 +147,10 @@ pub enum Command {
     /// Deletes the status of an outbox.
     #[prost(message, tag = "122")]
     DeleteOutbox(OutboxId),
+    #[prost(message, boxed, tag = "130")]
+    DeclareCalendar(Box<DeclareCalendar>),
+    #[prost(message, tag = "131")]
+    DeleteCalendar(DeleteCalendar),
 }
 
 /// A command that applies only if the queue that it names has a given ID. Otherwise, it is refused as if the queue did

@@ -2,7 +2,7 @@
 
 use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
 use super::push::PushSettings;
-use super::setting_text::{choice, duration, limit, or_none, plain, size};
+use super::setting_text::{choice, duration, limit, or_none, plain, size, time};
 use crate::limits::{
     DEDUPE_WINDOW_MS_DEFAULT, FAILED_BYTES_DEFAULT, FAILED_RETENTION_MS_DEFAULT, HISTORY_BYTES_DEFAULT,
     HISTORY_RETENTION_MS_DEFAULT, HORIZON_MS, STALLED_AFTER_MS_DEFAULT,
@@ -110,6 +110,12 @@ pub struct QueueSettings {
     /// The time within which a due message must succeed, or 0 for the default. It affects only the queue's status.
     #[prost(uint64, tag = "31")]
     pub stalled_after_ms: u64,
+    /// The calendar outside whose hours nothing is delivered, or empty if the queue is always open.
+    #[prost(string, tag = "32")]
+    pub calendar: String,
+    /// The cluster time before which nothing is delivered. It is independent of `paused`, and stays set once it passes.
+    #[prost(uint64, tag = "33")]
+    pub paused_until_ms: u64,
 }
 
 impl QueueSettings {
@@ -501,4 +507,6 @@ settings_by_name! {
     failed: |failed| failed.map_or("default".to_owned(), failed_text),
     push: |push| or_none(push.as_deref().map(PushSettings::text)),
     stalled_after_ms: |ms| duration(if ms == 0 { STALLED_AFTER_MS_DEFAULT } else { ms }),
+    calendar: |name: String| or_none((!name.is_empty()).then(|| format!("{name:?}"))),
+    paused_until_ms: time,
 }

@@ -62,6 +62,26 @@ pub struct ScheduleDefinition {
     /// Whether to skip a due time while a message of the previous run is unfinished.
     #[prost(bool, tag = "9")]
     pub skip_overlapping: bool,
+    /// The calendar that skips or moves due times, or empty if there is none.
+    #[prost(string, tag = "10")]
+    pub calendar: String,
+    /// The handling of a due time at which `calendar` is closed.
+    #[prost(enumeration = "WhenClosed", tag = "11")]
+    pub when_closed: i32,
+}
+
+/// The handling of a due time at which a schedule's calendar is closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum WhenClosed {
+    /// Skips the due time if the calendar is closed at that instant.
+    Skip = 0,
+    /// Skips the due time if its date is not a working day.
+    SkipDay = 1,
+    /// Moves it to the same time on the next working day, if its date is not one.
+    NextDay = 2,
+    /// Moves it to the same time on the previous working day, if its date is not one.
+    PreviousDay = 3,
 }
 
 /// The rule that determines when a schedule is due.

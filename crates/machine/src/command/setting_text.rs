@@ -2,6 +2,8 @@
 
 use std::fmt::{Debug, Display};
 
+use jiff::Timestamp;
+
 pub fn plain(value: impl Display) -> String {
     value.to_string()
 }
@@ -18,6 +20,12 @@ pub fn limit(count: impl Into<u64>) -> String {
 /// Formats a duration, such as `90s`.
 pub fn duration(ms: u64) -> String {
     in_largest_unit(ms, &[("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)])
+}
+
+/// Formats a time in UTC, or as `none` if it is 0.
+pub fn time(at_ms: u64) -> String {
+    let timestamp = i64::try_from(at_ms).ok().and_then(|at_ms| Timestamp::from_millisecond(at_ms).ok());
+    or_none((at_ms > 0).then(|| timestamp.map_or_else(|| plain(at_ms), plain)))
 }
 
 /// Formats a size, such as `256 MiB` or `5 MB`.

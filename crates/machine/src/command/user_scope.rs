@@ -62,6 +62,7 @@ impl Command {
             Command::DeclareQueue(declare) => Some(&mut declare.owner),
             Command::DeclareExchange(declare) => Some(&mut declare.owner),
             Command::DeclareSchedule(declare) => Some(&mut declare.owner),
+            Command::DeclareCalendar(declare) => Some(&mut declare.owner),
             Command::Attach(attach) => Some(&mut attach.user),
             _ => None,
         }

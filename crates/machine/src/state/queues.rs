@@ -169,6 +169,11 @@ impl Queues {
         self.dead_letter_targets.extend(dead_letter_target(&self.by_id[&id]));
     }
 
+    /// Returns the queues whose calendar `is_wanted`, in name order. Visits every queue.
+    pub fn with_calendar(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Queue> {
+        self.by_name.values().map(|id| &self[*id]).filter(move |queue| is_wanted(&queue.settings().calendar))
+    }
+
     /// Returns the IDs of the queues that have push settings.
     pub fn pushed(&self) -> &BTreeSet<u64> {
         &self.pushed

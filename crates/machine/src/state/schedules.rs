@@ -94,6 +94,12 @@ impl Schedules {
         self.replaceable.range((hash, 0)..=(hash, u64::MAX)).map(|(_, id)| *id)
     }
 
+    /// Returns the schedules whose calendar `is_wanted`, in name order. Visits every schedule.
+    pub fn with_calendar(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Schedule> {
+        let schedules = self.by_name.values().map(|id| &self[*id]);
+        schedules.filter(move |schedule| is_wanted(&schedule.row().definition.calendar))
+    }
+
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }

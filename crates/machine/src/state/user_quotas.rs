@@ -1,7 +1,7 @@
 //! Per-user quota accounting, so that no user can exhaust a namespace's limits.
 //!
-//! Queues, exchanges and schedules count against the user who declared them. Bindings count against the owner of their
-//! exchange. Consumers and their credit count against the user who attached them, and durable producers and
+//! Queues, exchanges, schedules and calendars count against the user who declared them, and bindings against the owner of
+//! their exchange. Consumers and their credit count against the user who attached them, and durable producers and
 //! outboxes against the user who sends their requests.
 //!
 //! An allocation is rejected if the user's total usage would exceed the capacity that is currently free. A single user
@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::limits::{
-    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX, OUTBOXES_MAX,
-    PUSH_QUEUES_MAX, QUEUES_MAX, SCHEDULES_MAX,
+    BINDINGS_MAX, CALENDARS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX,
+    OUTBOXES_MAX, PUSH_QUEUES_MAX, QUEUES_MAX, SCHEDULES_MAX,
 };
 use crate::refusal::Refusal;
 
@@ -30,13 +30,14 @@ pub(crate) enum Resource {
     Consumers,
     /// Leases, counting both active leases and the unused credit (prefetch) of consumers.
     Leases,
-    /// The memory that bindings and schedules use beyond their fixed overhead.
+    /// The memory that bindings, schedules and calendars use beyond their fixed overhead.
     DefinitionBytes,
     DurableProducers,
     Outboxes,
+    Calendars,
 }
 
-const RESOURCES: usize = 10;
+const RESOURCES: usize = 11;
 
 impl Resource {
     fn limit(self) -> usize {
@@ -51,6 +52,7 @@ impl Resource {
             Resource::DefinitionBytes => DEFINITION_BYTES_MAX,
             Resource::DurableProducers => DURABLE_PRODUCERS_MAX,
             Resource::Outboxes => OUTBOXES_MAX,
+            Resource::Calendars => CALENDARS_MAX,
         }
     }
 
@@ -64,9 +66,10 @@ impl Resource {
             Resource::Schedules => "schedules",
             Resource::Consumers => "consumers",
             Resource::Leases => "leases (including unused consumer credit)",
-            Resource::DefinitionBytes => "bytes of bindings and schedules",
+            Resource::DefinitionBytes => "bytes of bindings and schedules, including calendars",
             Resource::DurableProducers => "durable producers",
             Resource::Outboxes => "outboxes",
+            Resource::Calendars => "calendars",
         }
     }
 
@@ -84,6 +87,7 @@ impl Resource {
             Resource::DefinitionBytes => Refusal::DefinitionsTooLarge { limit },
             Resource::DurableProducers => Refusal::TooManyProducers { limit },
             Resource::Outboxes => Refusal::TooManyOutboxes { limit },
+            Resource::Calendars => Refusal::TooManyCalendars { limit },
         }
     }
 }

@@ -99,11 +99,13 @@ pub enum Table {
     Positions = 43,
     /// The status of each outbox, keyed by user and name.
     Outboxes = 44,
+    /// The definition of each calendar, keyed by name.
+    Calendars = 45,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 43] = [
+    pub const ALL: [Table; 44] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -147,10 +149,11 @@ impl Table {
         Table::LastFailures,
         Table::Positions,
         Table::Outboxes,
+        Table::Calendars,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 45;
+    pub const TAGS_END: usize = 46;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.

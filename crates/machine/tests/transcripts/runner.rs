@@ -177,6 +177,7 @@ impl Runner {
             Reply::Namespace { record, created } => {
                 format!("{} {}", if *created { "created" } else { "existing" }, catalog::describe(record))
             }
+            Reply::CalendarDeclared(outcome) => format!("calendar declared: {outcome:?}"),
             Reply::NamespaceDeleted { deleted: true } => "namespace deleted".into(),
             Reply::NamespaceDeleted { deleted: false } => "namespace not found".into(),
             Reply::Done | Reply::HistoryForgotten { .. } => String::new(),

@@ -62,6 +62,7 @@ impl Effect {
         // Many clients repeat their declarations for each connection, or even for each message.
         let is_repeated =
             response.downcast_ref().is_some_and(|it: &v1::DeclareQueueResponse| !it.created && !it.updated)
+                || response.downcast_ref().is_some_and(|it: &v1::DeclareCalendarResponse| !it.created && !it.updated)
                 || response.downcast_ref().is_some_and(|it: &v1::DeclareExchangeResponse| !it.created)
                 || response.downcast_ref().is_some_and(|it: &v1::BindResponse| !it.created)
                 || response.downcast_ref().is_some_and(|it: &v1::UnbindResponse| !it.existed);

@@ -30,7 +30,7 @@ pub enum Requirement<'a> {
     Backup,
     /// The administrator role, or the identity with which nodes manage the membership.
     Membership,
-    /// Permission to configure a queue, an exchange or a schedule.
+    /// Permission to configure a queue, an exchange, a schedule or a calendar.
     Configure(&'a str),
     /// Permission to write to a queue, an exchange or a schedule.
     Write(&'a str),

@@ -76,6 +76,7 @@ with_variants!(OriginalState, machine_enum);
 with_variants!(Overflow, machine_enum);
 with_variants!(PolicyTarget, machine_enum);
 with_variants!(RevokeReason, machine_enum);
+with_variants!(WhenClosed, machine_enum);
 
 #[cfg(test)]
 mod tests {

@@ -2,6 +2,7 @@
 
 pub mod backups;
 pub mod bulk;
+pub mod calendars;
 pub mod cluster;
 pub mod consume;
 pub mod deliveries;

@@ -16,6 +16,7 @@ use crate::broker::context::CallContext;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::handlers::backups::BackupsHandler;
+use crate::broker::handlers::calendars::CalendarsHandler;
 use crate::broker::handlers::cluster::ClusterHandler;
 use crate::broker::handlers::consume::ConsumeHandler;
 use crate::broker::handlers::exchanges::ExchangesHandler;
@@ -44,6 +45,7 @@ pub struct LocalBroker {
     in_flight: PerUserLimits,
     executor: Executor,
     pub(super) backups: BackupsHandler,
+    pub(super) calendars: CalendarsHandler,
     pub(super) cluster: ClusterHandler,
     pub(super) consume: ConsumeHandler,
     pub(super) exchanges: ExchangesHandler,
@@ -72,6 +74,7 @@ impl LocalBroker {
             in_flight: resources.in_flight.clone(),
             executor: Executor::new(resources),
             backups: BackupsHandler::new(resources),
+            calendars: CalendarsHandler::new(resources),
             cluster: ClusterHandler::new(resources),
             consume: ConsumeHandler::new(resources),
             exchanges: ExchangesHandler::new(resources),

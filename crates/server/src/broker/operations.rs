@@ -92,6 +92,12 @@ operations! {
         DescribeScheduleRequest => schedules.describe_schedule, Content, |it| vec![List(&it.schedule)];
         ListSchedulesRequest => schedules.list_schedules, Content, |_| vec![Admitted];
         PreviewScheduleRequest => schedules.preview_schedule, Status, |_| vec![User];
+        // Calendars. Anyone can use one, and so learn its hours, but a change moves other people's work.
+        DeclareCalendarRequest => calendars.declare_calendar, Change, |it| vec![Configure(&it.calendar)];
+        DeleteCalendarRequest => calendars.delete_calendar, Change, |it| vec![Configure(&it.calendar)];
+        GetCalendarRequest => calendars.get_calendar, Status, |_| vec![Admitted];
+        ListCalendarsRequest => calendars.list_calendars, Status, |_| vec![Admitted];
+        PreviewCalendarRequest => calendars.preview_calendar, Status, |_| vec![Admitted];
     }
     Profile { is_multiplexed: true, ..Profile::new(Scope::Namespace, Size::Messages) } => {
         PublishStreamRequest stream => publish.publish_stream, Traffic,

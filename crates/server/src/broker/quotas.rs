@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Ack, Command, DeclareSchedule, Growth, Machine, Publish, PublishMessage, Reply, scoped_to_user};
+use dwell_machine::{
+    Ack, Command, DeclareCalendar, DeclareSchedule, Growth, Machine, Publish, PublishMessage, Reply, scoped_to_user,
+};
 
 use crate::admission::principal::{Principal, fairness_key, on_behalf_of};
 use crate::admission::publish_throttle::PublishThrottle;
@@ -65,6 +67,20 @@ impl WriteAdmission {
         }
         let name = declare.schedule.clone();
         let stored_bytes = move |machine: &Machine| Some(machine.schedule(&name, 0)?.definition.memory_bytes());
+        if group.read(Consistency::Linearizable, stored_bytes).await? < Some(declare.definition.memory_bytes()) {
+            self.watermarks.check(group)?;
+        }
+        Ok(())
+    }
+
+    /// Rejects a calendar at a watermark, unless it replaces one that is at least as large.
+    pub(super) async fn check_calendar(&self, declare: &DeclareCalendar) -> Result<(), RequestError> {
+        let group = self.executor.group();
+        if self.watermarks.blocking(group).is_none() {
+            return Ok(());
+        }
+        let name = declare.calendar.clone();
+        let stored_bytes = move |machine: &Machine| Some(machine.calendar(&name)?.record.definition.memory_bytes());
         if group.read(Consistency::Linearizable, stored_bytes).await? < Some(declare.definition.memory_bytes()) {
             self.watermarks.check(group)?;
         }

@@ -3,6 +3,7 @@
 //! Each family of requests has its own submodule, and this module holds the shared helpers. Error messages include the
 //! path of the invalid field, the limit that applies, and the rejected value.
 
+mod calendars;
 mod conflict;
 mod consume;
 mod delay_headers;
@@ -32,6 +33,7 @@ mod users;
 mod time_zones;
 mod timeline;
 
+pub use calendars::{CalendarPreview, compiled_calendar, declare_calendar, preview_calendar};
 pub use consume::{attach, demand, receive, set_credit};
 pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};
@@ -170,10 +172,11 @@ fn within(field: &str, value: i64, min: u64, max: u64) -> Checked<u64> {
 }
 
 /// Returns whether a field holds a duration, based on its name. The name must end in `_ms`, but not in `_at_ms` or
-/// `_time_ms`.
+/// `_time_ms`, except for `working_time_ms`.
 fn is_duration(field: &str) -> bool {
     let field = field.trim_end_matches(|c: char| c.is_ascii_digit() || c == '[' || c == ']');
-    field.ends_with("_ms") && !field.ends_with("_at_ms") && !field.ends_with("_time_ms")
+    let is_time = field.ends_with("_at_ms") || (field.ends_with("_time_ms") && !field.ends_with("working_time_ms"));
+    field.ends_with("_ms") && !is_time
 }
 
 fn duration_out_of_range(value_ms: i64, min_ms: u64, max_ms: u64) -> String {

@@ -123,6 +123,7 @@ impl Assessment {
             blocking_sequence,
             recent_attempts: self.activity.attempts,
             recent_failures: self.activity.failures,
+            opens_at_ms: 0,
         }
     }
 

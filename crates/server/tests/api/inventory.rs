@@ -63,7 +63,7 @@ async fn recall_reschedule_and_expire_report_the_outcome_of_each_message() {
     let answers = client.inventory.recall(recall).await.unwrap().into_inner();
     assert_eq!(outcomes(&answers), [Leased, Recalled, Unknown]);
 
-    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)) });
+    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)), calendar: None });
     let reschedule = v1::RescheduleRequest { target: named(vec![sequences[2]]), time, ..Default::default() };
     assert_eq!(outcomes(&client.inventory.reschedule(reschedule).await.unwrap().into_inner()), [Done]);
     assert_eq!(client.receive("q", 1).await[0].handle.as_ref().unwrap().sequence, sequences[2]);
@@ -146,7 +146,7 @@ async fn bulk_mutations_run_in_steps_and_report_progress() {
     publish_many(&mut client, 5000).await;
     let selection = all_of("q");
 
-    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(2 * HOUR_MS)) });
+    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(2 * HOUR_MS)), calendar: None });
     let reschedule = v1::RescheduleMatchingRequest { selection: selection.clone(), time };
     let stream = client.inventory.reschedule_matching(reschedule).await.unwrap().into_inner();
     let progress = progress_of(stream).await;
@@ -180,7 +180,7 @@ async fn rescheduling_reports_unchanged_messages() {
     client.publish((0..400).map(due).collect()).await.unwrap();
     let reschedule = async |client: &mut Client, visible| {
         let selection = all_of("q");
-        let time = Some(v1::NewTime { visible: Some(visible) });
+        let time = Some(v1::NewTime { visible: Some(visible), calendar: None });
         let request = v1::RescheduleMatchingRequest { selection, time };
         let stream = client.inventory.reschedule_matching(request).await.unwrap().into_inner();
         let last = progress_of(stream).await.pop().unwrap();
@@ -200,13 +200,13 @@ async fn a_missing_filter_does_not_empty_the_queue() {
     client.declare("q", v1::QueueSettings::default()).await;
     client.publish(vec![reminder(1, "4", "a"), reminder(2, "5", "b"), message("q", "now")]).await.unwrap();
     let before = client.describe("q").await;
-    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)) });
+    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)), calendar: None });
     // An empty header map does not count as a filter condition, because protobuf encodes it like an absent map.
     for filter in [None, Some(v1::Filter::default()), Some(v1::Filter { states: vec![1, 2, 3], ..Default::default() })]
     {
         let selection = Some(v1::Selection { queue: "q".into(), filter, revoke: true, ..Default::default() });
         let recall = v1::RecallMatchingRequest { selection: selection.clone() };
-        let reschedule = v1::RescheduleMatchingRequest { selection: selection.clone(), time };
+        let reschedule = v1::RescheduleMatchingRequest { selection: selection.clone(), time: time.clone() };
         let expire = v1::ExpireMatchingRequest { selection };
         for refused in [
             client.inventory.recall_matching(recall).await.unwrap_err(),

@@ -47,7 +47,7 @@ async fn send(client: &mut Client, batch: v1::MutateBatchRequest) -> Vec<Result<
 async fn each_request_in_a_batch_has_its_own_result_and_a_retry_changes_nothing() {
     let (_cluster, mut client) = client_with_queue(v1::QueueSettings::default()).await;
     client.publish(vec![order("a"), order("b")]).await.unwrap();
-    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(2 * HOUR_MS)) });
+    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(2 * HOUR_MS)), calendar: None });
     let reschedule = v1::RescheduleRequest { target: target("q", "a"), time, producer: Some(numbered(1)) };
     let forgetting = target("q", "b").map(|target| v1::Target { forget_history: true, ..target });
     let batch = batch_of([

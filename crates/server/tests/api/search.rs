@@ -73,7 +73,7 @@ async fn a_reschedule_in_all_queues_keeps_the_order_of_a_group() {
     client.publish(Vec::from([("c3", 3), ("c2", 2), ("c1", 1)].map(member))).await.unwrap();
 
     let selection = Some(v1::Selection { all_queues: true, filter: prefix("c"), ..Default::default() });
-    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)) });
+    let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)), calendar: None });
     let progress = last(client.inventory.reschedule_matching(v1::RescheduleMatchingRequest { selection, time }).await);
     let v1::MutationProgress { done, matched, mutated, unchanged, .. } = progress.await;
     assert_eq!((done, matched, mutated, unchanged), (true, 3, 3, 0));

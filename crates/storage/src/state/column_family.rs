@@ -70,6 +70,7 @@ impl Family {
             | Table::Zones
             | Table::Catalog
             | Table::Policies
+            | Table::Calendars
             | Table::WriteGrants
             | Table::Garbage
             | Table::History

@@ -1,11 +1,12 @@
 //! The flags of scalar queue settings, derived from the lists in [`dwell_proto::settings`].
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime as Timestamp, UNIX_EPOCH};
 
+use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dwell_client::QueueSettings;
 
-use crate::arguments::{SetIfSome as _, one_of, parse_bytes};
+use crate::arguments::{SetIfSome as _, Time, one_of, parse_bytes};
 use crate::time::parse_duration;
 
 /// The scalar settings that the command line specifies.
@@ -29,6 +30,7 @@ macro_rules! scalar {
 }
 
 scalar!(Duration, |flag| flag.value_name("DURATION").value_parser(parse_duration));
+scalar!(Timestamp, |flag| flag.value_name("TIME").value_parser(parse_instant));
 scalar!(String, |flag| flag.value_name("TEXT"));
 scalar!(i32, |flag| flag.value_name("NUMBER").value_parser(value_parser!(i32)));
 scalar!(i64, |flag| flag.value_name("NUMBER").value_parser(value_parser!(i64)));
@@ -64,6 +66,14 @@ macro_rules! flags {
     };
 }
 dwell_proto::settings_scalars!(flags);
+
+/// Parses a time that means the same on every machine, as a declaration must.
+fn parse_instant(text: &str) -> anyhow::Result<Timestamp> {
+    let Time::Instant(at_ms) = text.parse::<Time>()? else {
+        bail!("add a UTC offset or a time zone, as in 2027-01-11T09:00+01:00");
+    };
+    Ok(UNIX_EPOCH + Duration::from_millis(u64::try_from(at_ms).context("the time must not be before 1970")?))
+}
 
 /// Converts the first paragraph of a protobuf comment to the style of the other help texts.
 fn help(comment: &str) -> String {

@@ -223,6 +223,6 @@ impl NewTime {
     }
 
     pub(crate) fn into_proto(self) -> v1::NewTime {
-        v1::NewTime { visible: Some(self.0) }
+        v1::NewTime { visible: Some(self.0), calendar: None }
     }
 }

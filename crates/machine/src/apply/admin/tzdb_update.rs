@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::apply::calendar;
 use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
 use crate::command::{RenewTimeZones, TimeZoneSource};
@@ -13,7 +14,7 @@ use crate::state::ScheduleHandler;
 use crate::store::Store;
 use crate::time_zones::{TimeZoneDatabase, is_newer};
 
-/// Validates and installs a time zone database, and recomputes the due times of the affected schedules.
+/// Validates and installs a time zone database, and adjusts the affected calendars and schedules.
 #[cold]
 pub fn update(step: &mut Step<'_, impl Store>, command: RenewTimeZones) -> ApplyResult {
     let RenewTimeZones { tzdb_version, source, zones, build_tzdb_version } = command;
@@ -33,6 +34,7 @@ pub fn update(step: &mut Step<'_, impl Store>, command: RenewTimeZones) -> Apply
             );
         }
     }
+    let changed_calendars = step.calendars.switch_zones(step.tzdb.database(), &database)?;
     let ids: Vec<u64> = step.schedules.names().values().copied().collect();
     let mut handler = ScheduleHandler { zones: &database, ..step.schedule_handler() };
     let mut moved: Vec<_> = ids.into_iter().filter_map(|id| handler.switch_zones(id)).collect();
@@ -55,5 +57,8 @@ pub fn update(step: &mut Step<'_, impl Store>, command: RenewTimeZones) -> Apply
         moved: moved.clone(),
     };
     step.tzdb.install(step.store, database, row);
+    if !changed_calendars.is_empty() {
+        calendar::on_changed(step, &changed_calendars)?;
+    }
     Ok(Reply::TimeZonesRenewed { previous_tzdb_version, moved_count, moved })
 }

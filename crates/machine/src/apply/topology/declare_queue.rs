@@ -62,6 +62,7 @@ pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue,
         return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
     }
     credentials.complete(&command.settings, None)?;
+    step.calendars.check_reference(&command.settings.calendar)?;
     let DeclareQueue { queue: name, settings, owner, declared_with, version, .. } = command;
     let account = step.quotas.account(&owner);
     step.quotas.check(&account, Resource::Queues, 1)?;
@@ -230,7 +231,9 @@ fn replace_settings(
 ) -> ApplyResult {
     settings.check_combination().map_err(Refusal::InvalidCombination)?;
     credentials.complete(&settings, Some(&step.queues[id]))?;
-    if settings.paused && step.queues[id].kind() == QueueKind::Holding {
+    step.calendars.check_reference(&settings.calendar)?;
+    let withholds = settings.paused || settings.paused_until_ms > 0 || !settings.calendar.is_empty();
+    if withholds && step.queues[id].kind() == QueueKind::Holding {
         return Err(Refusal::HoldingQueuePaused { queue: step.queues[id].name.clone() }.into());
     }
     if settings.push.is_some() && step.queues[id].push_record().is_none() {

@@ -105,5 +105,6 @@ pub fn definition(schedule: &NewSchedule, clock_ms: u64) -> ScheduleDefinition {
         // The model does not follow a run through an exchange.
         skip_overlapping: schedule.skip_overlapping && message.exchange.is_empty(),
         message,
+        ..ScheduleDefinition::default()
     }
 }

@@ -21,6 +21,12 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::Unpushable { queue, .. } => new(Reason::InvalidRequest).with("queue", queue),
         Refusal::QueueNotFound { queue } => new(Reason::QueueNotFound).with("queue", queue),
         Refusal::ExchangeNotFound { exchange } => new(Reason::ExchangeNotFound).with("exchange", exchange),
+        Refusal::BadCalendar { field, problem } => Failure::invalid_field(&format!("definition.{field}"), problem),
+        Refusal::CalendarNotFound { calendar } => new(Reason::CalendarNotFound).with("calendar", calendar),
+        Refusal::CalendarInUse { calendar, .. } => new(Reason::CalendarInUse).with("calendar", calendar),
+        Refusal::CalendarDiffers { calendar, field, version } => {
+            new(Reason::CalendarConflict).with("calendar", calendar).with("field", field).with("version", version)
+        }
         Refusal::PolicyNotFound { policy } => new(Reason::PolicyNotFound).with("policy", policy),
         Refusal::ScheduleNotFound { schedule } => new(Reason::ScheduleNotFound).with("schedule", schedule),
         Refusal::NamespaceNotFound { namespace } => new(Reason::NamespaceNotFound).with("namespace", namespace),
@@ -65,6 +71,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::TooManyProducers { .. }
         | Refusal::TooManyOutboxes { .. }
         | Refusal::TooManySchedules { .. }
+        | Refusal::TooManyCalendars { .. }
         | Refusal::TooManyConsumers { .. }
         | Refusal::TooManyLeases { .. }
         | Refusal::DefinitionsTooLarge { .. }
@@ -108,7 +115,9 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::NoInitialUser => new(Reason::UserChangeRefused),
         Refusal::DefaultNamespace | Refusal::NamespaceDeleting { .. } => new(Reason::NamespaceChangeRefused),
         Refusal::TimeWasSet { .. } | Refusal::TimeMismatch { .. } => new(Reason::TimeChangeRefused),
-        Refusal::TimeZonesNotNewer { .. } | Refusal::TimeZoneInUse { .. } => new(Reason::TimeZonesRefused),
+        Refusal::TimeZonesNotNewer { .. } | Refusal::TimeZoneInUse { .. } | Refusal::TimeZoneInCalendar { .. } => {
+            new(Reason::TimeZonesRefused)
+        }
         Refusal::TimeBeingSet | Refusal::ScheduleChanged { .. } | Refusal::PlacementConflict { .. } => {
             new(Reason::ConcurrentChange)
         }

@@ -72,7 +72,7 @@ pub(super) fn response_of(
         return Err(RequestError::UnexpectedReply);
     };
     let mutated = outcomes.into_iter().map(|outcome| mutated_of(namespace, queue, &held, outcome));
-    Ok(v1::MutationResponse { mutated: mutated.collect(), has_more, duplicate })
+    Ok(v1::MutationResponse { mutated: mutated.collect(), has_more, duplicate, due_at_ms: 0 })
 }
 
 /// Returns the command that applies `mutation` on behalf of the caller.

@@ -105,6 +105,8 @@ impl SchedulesHandler {
             description: describe_schedule(&definition),
             expression: expression_of(&definition),
             next_due: with_utc_offsets(&zones, &definition, &next_due_ms),
+            updated: false,
+            superseded: false,
         })
     }
 

@@ -536,7 +536,9 @@ mod tests {
 
     #[test]
     fn a_reschedule_has_a_delay_or_a_time() {
-        let with = |visible| new_time(Some(v1::NewTime { visible }), NOW_MS).map_err(|error| error.to_string());
+        let with = |visible| {
+            new_time(Some(v1::NewTime { visible, calendar: None }), NOW_MS).map_err(|error| error.to_string())
+        };
         assert_eq!(with(Some(Visible::DelayMs(5))).unwrap().delay_ms, 5);
         assert_eq!(with(None).unwrap_err(), "`time` must specify either `delay` or `due_at`");
         assert_eq!(

@@ -383,7 +383,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         header_types: BTreeMap::from([("k".to_owned(), 1)]),
     };
     add(v1::BindRequest { binding: Some(binding) }.encode_to_vec(), as_bind);
-    let time = || Some(v1::NewTime { visible: Some(v1::new_time::Visible::DueAtMs(SOON_MS)) });
+    let time = || Some(v1::NewTime { visible: Some(v1::new_time::Visible::DueAtMs(SOON_MS)), calendar: None });
     for by in [
         v1::target::By::Sequences(v1::Sequences { sequences: vec![1, 2, 300] }),
         v1::target::By::MessageId("m".to_owned()),
@@ -443,8 +443,14 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         let previewed = v1::PreviewScheduleRequest { definition: definition.clone(), next_max: 5 };
         add(previewed.encode_to_vec(), as_preview);
         let schedule = "s".to_owned();
-        let declared =
-            v1::DeclareScheduleRequest { schedule, definition, replace: true, if_revision: Some(1), paused: true };
+        let declared = v1::DeclareScheduleRequest {
+            schedule,
+            definition,
+            replace: true,
+            if_revision: Some(1),
+            paused: true,
+            version: 1,
+        };
         add(declared.encode_to_vec(), as_declare_schedule);
     }
     let member = v1::AddMemberRequest {

@@ -8,13 +8,13 @@ use dwell_machine::limits::{
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 
-use super::enums::known;
+use super::enums::{known, specified_or};
 use super::publish::publish_message;
-use super::{Checked, Limits, count, headers, invalid, name, optional_time, text, time, under, within};
+use super::{Checked, Limits, count, headers, invalid, name, optional_name, optional_time, text, time, under, within};
 use crate::broker::error::Invalid;
 
-/// The default time zone for cron expressions and calendar intervals.
-const TIME_ZONE_DEFAULT: &str = "UTC";
+/// The default time zone for cron expressions, calendar intervals and calendars.
+pub(super) const TIME_ZONE_DEFAULT: &str = "UTC";
 /// The maximum value of `misfire_after_ms`, which sets how late a schedule may fire before the occurrence counts as
 /// missed.
 const MISFIRE_AFTER_MS_MAX: u64 = 24 * 60 * 60 * 1000;
@@ -156,9 +156,20 @@ fn timing(
         message: machine::PublishMessage::default(),
         firings_max: given.firings_max,
         skip_overlapping: skips_overlapping(given.overlap)?,
+        when_closed: when_closed(&given.calendar, given.when_closed)?.into(),
+        calendar: given.calendar,
     };
     check_recurrence(field, &definition, zones, now_ms)?;
     Ok(definition)
+}
+
+/// Validates a schedule's calendar, and returns the policy for the due times at which it is closed.
+fn when_closed(calendar: &str, policy: i32) -> Checked<machine::WhenClosed> {
+    optional_name("calendar", calendar)?;
+    if calendar.is_empty() && policy != 0 {
+        return invalid("when_closed", "requires `calendar`");
+    }
+    specified_or("when_closed", policy, machine::WhenClosed::Skip)
 }
 
 /// Checks that the state machine can evaluate the cron expression and time zone. This keeps invalid schedules out of

@@ -3,7 +3,7 @@
 use dwell_machine as machine;
 use dwell_machine::limits::{
     AGING_MS_MIN, DEDUPE_WINDOW_MS_DEFAULT, DEDUPE_WINDOW_MS_MAX, DELIVERY_LIMIT_MAX, HORIZON_MS,
-    LEASE_TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MIN,
+    LEASE_TIMEOUT_MS_DEFAULT, SET_TIME_MS_MAX, TIMEOUT_MS_MIN,
 };
 use dwell_proto::settings::{FIELDS, copy};
 use dwell_proto::v1;
@@ -14,6 +14,9 @@ use super::failed::failed_settings;
 use super::history::history_settings;
 use super::push::push_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
+
+/// The earliest end of a pause, in 1973. A lower number is a duration, or a time in seconds.
+const PAUSED_UNTIL_MS_MIN: u64 = 100_000_000_000;
 
 /// Validates queue settings and fills in the defaults.
 pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::QueueSettings> {
@@ -54,6 +57,7 @@ pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQ
 
 fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
     let is_amqp = settings.amqp.is_some();
+    optional_name("calendar", &settings.calendar)?;
     Ok(machine::QueueSettings {
         lease_timeout_ms: timeout("lease_timeout_ms", settings.lease_timeout_ms, LEASE_TIMEOUT_MS_DEFAULT)?,
         attempts_max: attempts_max(settings.attempts_max)?,
@@ -96,7 +100,19 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
             0 => 0,
             after_ms => within("stalled_after_ms", after_ms, TIMEOUT_MS_MIN, HORIZON_MS)?,
         },
+        calendar: settings.calendar,
+        paused_until_ms: paused_until(settings.paused_until_ms)?,
     })
+}
+
+/// Validates the end of a pause without regard to the current time, so that a declaration stays valid.
+fn paused_until(at_ms: i64) -> Checked<u64> {
+    match u64::try_from(at_ms) {
+        Ok(at_ms @ (0 | PAUSED_UNTIL_MS_MIN..=SET_TIME_MS_MAX)) => Ok(at_ms),
+        _ => {
+            invalid("paused_until_ms", format!("must be a Unix time in milliseconds, from 1973 to 9999 (got {at_ms})"))
+        }
+    }
 }
 
 fn attempts_max(max: u32) -> Checked<u32> {

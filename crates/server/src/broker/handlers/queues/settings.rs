@@ -133,7 +133,7 @@ mod tests {
             settings
         };
         // Numbers, then a string, then messages.
-        let numbers = [1, 2, 3, 1000, 60_000, 1 << 24].map(|number| (WireType::Varint, number, &b""[..]));
+        let numbers = [1, 2, 3, 1000, 60_000, 1 << 24, 1 << 40].map(|number| (WireType::Varint, number, &b""[..]));
         let texts = [&b"a"[..], b"\x0a\x01a", b"\x08\x01", b"\x08\x01\x10\x64", b"\x0a\x08http://a"];
         let texts = texts.map(|text| (WireType::LengthDelimited, text.len() as u64, text));
         let mut missing = FIELDS.to_vec();
@@ -177,6 +177,8 @@ mod tests {
             aging_ms: 1300,
             work_timeout_ms: 1400,
             stalled_after_ms: 1450,
+            calendar: "office".into(),
+            paused_until_ms: 1_800_000_000_000,
             attempts_max: 3,
             auto_delete: true,
             idle_discards: true,

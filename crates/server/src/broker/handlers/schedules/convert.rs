@@ -24,6 +24,7 @@ pub(super) fn schedule_to_proto(view: ScheduleView, warnings: Vec<String>, may_b
         created_at_ms: signed(view.created_at_ms),
         warnings,
         owner: view.owner,
+        version: 0,
     }
 }
 
@@ -45,6 +46,8 @@ fn definition_to_proto(definition: ScheduleDefinition) -> v1::ScheduleDefinition
         _ => v1::Misfire::All,
     };
     let overlap = if definition.skip_overlapping { v1::Overlap::Skip } else { v1::Overlap::Allow };
+    let when_closed =
+        if definition.calendar.is_empty() { v1::WhenClosed::Unspecified } else { definition.when_closed().to_api() };
     v1::ScheduleDefinition {
         recurrence: definition.recurrence.pattern.map(recurrence_to_proto),
         start_at_ms: optional(definition.start_at_ms),
@@ -56,6 +59,8 @@ fn definition_to_proto(definition: ScheduleDefinition) -> v1::ScheduleDefinition
         message: Some(message_of(definition.message)),
         firings_max: definition.firings_max,
         overlap: overlap.into(),
+        calendar: definition.calendar,
+        when_closed: when_closed.into(),
     }
 }
 
@@ -101,6 +106,7 @@ fn message_of(message: PublishMessage) -> v1::PublishMessage {
         unique: message.unique,
         independent: message.independent,
         group: message.group,
+        calendar: None,
         // Schedules do not support these fields.
         additional_routing_keys: Vec::new(),
         queue: String::new(),
@@ -162,6 +168,8 @@ mod tests {
             misfires_max: 7,
             firings_max: 12,
             overlap: v1::Overlap::Allow.into(),
+            calendar: String::new(),
+            when_closed: v1::WhenClosed::Unspecified.into(),
             message: Some(v1::PublishMessage {
                 routing_key: "k".into(),
                 message: Some(v1::Message {

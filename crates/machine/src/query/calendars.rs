@@ -1,0 +1,41 @@
+//! Queries about calendars.
+
+use std::ops::Bound;
+
+use super::machine::Machine;
+use crate::state::calendars::StoredCalendar;
+
+/// The names of the queues and schedules that use a calendar, each in order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CalendarUsers {
+    /// The queues whose settings name the calendar.
+    pub queues: Vec<String>,
+    /// The schedules whose definitions name the calendar.
+    pub schedules: Vec<String>,
+}
+
+impl Machine {
+    /// Returns a calendar, if it exists.
+    pub fn calendar(&self, name: &str) -> Option<&StoredCalendar> {
+        self.state.calendars.by_name().get(name)
+    }
+
+    /// Returns up to `limit` calendars whose names start with `prefix` and sort after `after`, in name order.
+    pub fn calendars(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<StoredCalendar> {
+        let from = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+        let calendars = self.state.calendars.by_name().range::<str, _>((from, Bound::Unbounded));
+        let matching = calendars.take_while(|(name, _)| name.starts_with(prefix));
+        matching.map(|(_, calendar)| calendar.clone()).take(limit).collect()
+    }
+
+    /// Returns up to `limit` queues and as many schedules that use a calendar, among those whose name `is_listed`.
+    pub fn calendar_users(&self, calendar: &str, limit: usize, is_listed: impl Fn(&str) -> bool) -> CalendarUsers {
+        let queues = self.state.queues.with_calendar(|name| name == calendar).map(|queue| &queue.name);
+        let schedules =
+            self.state.schedules.with_calendar(|name| name == calendar).map(|schedule| &schedule.row().name);
+        CalendarUsers {
+            queues: queues.filter(|name| is_listed(name)).take(limit).cloned().collect(),
+            schedules: schedules.filter(|name| is_listed(name)).take(limit).cloned().collect(),
+        }
+    }
+}

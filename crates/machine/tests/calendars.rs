@@ -1,0 +1,110 @@
+//! Tests calendars as replicated state.
+
+use dwell_machine::limits::CALENDARS_MAX;
+use dwell_machine::*;
+
+const HOUR_MS: u64 = 3_600_000;
+/// Tuesday, 2026-12-01T00:00:00Z. Vancouver's offset is then UTC-8 in tzdb 2025b, but UTC-7 in the bundled version.
+const NOW_MS: u64 = 1_796_083_200_000;
+
+fn declaration(name: &str, version: u32, days: &[i32]) -> DeclareCalendar {
+    let weekly = vec![WeeklyPeriod { days: days.into(), start: "09:00".into(), end: "12:00".into() }];
+    let definition = CalendarDefinition { time_zone: "America/Vancouver".into(), weekly, ..Default::default() };
+    DeclareCalendar { calendar: name.into(), definition, version, owner: "ada".into() }
+}
+
+fn declare(name: &str, version: u32, days: &[i32]) -> Command {
+    Command::DeclareCalendar(Box::new(declaration(name, version, days)))
+}
+
+fn delete(name: &str) -> Command {
+    Command::DeleteCalendar(DeleteCalendar { calendar: name.into() })
+}
+
+/// Applies a command after a restart, so that each test also covers the stored state.
+fn run(store: &mut MemoryStore, command: Command) -> Reply {
+    Machine::open(store).unwrap().apply(store, NOW_MS, vec![command]).unwrap().replies.remove(0)
+}
+
+fn opening_hour(machine: &Machine) -> u64 {
+    (machine.calendar("office").unwrap().compiled.local().next_opening(NOW_MS).unwrap() - NOW_MS) / HOUR_MS
+}
+
+#[test]
+fn only_a_higher_version_changes_a_calendar() {
+    let store = &mut MemoryStore::default();
+    let declared = Reply::CalendarDeclared;
+    assert_eq!(run(store, declare("office", 1, &[2, 3])), declared(CalendarOutcome::Created));
+    assert_eq!(run(store, declare("office", 1, &[3, 2])), declared(CalendarOutcome::Unchanged));
+    assert_eq!(run(store, declare("office", 0, &[3])), declared(CalendarOutcome::Superseded { version: 1 }));
+    let differs = Refusal::CalendarDiffers { calendar: "office".into(), field: "weekly", version: 1 };
+    assert_eq!(run(store, declare("office", 1, &[3])), Reply::Refused(differs));
+    assert!(matches!(run(store, declare("office", 2, &[])), Reply::Refused(Refusal::BadCalendar { .. })));
+    assert_eq!(opening_hour(&Machine::open(store).unwrap()), 17);
+
+    assert_eq!(run(store, declare("office", 2, &[3])), declared(CalendarOutcome::Updated));
+    assert_eq!(opening_hour(&Machine::open(store).unwrap()), 24 + 17);
+}
+
+#[test]
+fn a_calendar_exists_for_as_long_as_a_queue_or_a_schedule_names_it() {
+    let store = &mut MemoryStore::default();
+    let settings = QueueSettings { calendar: "office".into(), ..Default::default() };
+    let queue = Command::DeclareQueue(DeclareQueue { queue: "q".into(), settings, ..Default::default() });
+    let definition = ScheduleDefinition {
+        recurrence: Recurrence { pattern: Some(Pattern::Cron(Cron::new("0 10 * * *", "America/Vancouver").unwrap())) },
+        calendar: "office".into(),
+        ..Default::default()
+    };
+    let schedule = DeclareSchedule { schedule: "s".into(), definition, ..Default::default() };
+    let schedule = Command::DeclareSchedule(Box::new(schedule));
+    let update = |calendar: &str| {
+        let settings = QueueSettings { calendar: calendar.into(), ..Default::default() };
+        Command::UpdateQueue(UpdateQueue { queue: "q".into(), settings, fields: vec!["calendar".into()] })
+    };
+    let missing = || Reply::Refused(Refusal::CalendarNotFound { calendar: "office".into() });
+    let in_use = |queues| Reply::Refused(Refusal::CalendarInUse { calendar: "office".into(), queues, schedules: 1 });
+
+    assert_eq!(run(store, queue.clone()), missing());
+    assert_eq!(run(store, schedule.clone()), missing());
+    for command in [declare("office", 0, &[2]), queue, schedule] {
+        run(store, command);
+    }
+    assert_eq!(run(store, delete("office")), in_use(1));
+
+    run(store, update(""));
+    assert_eq!(run(store, delete("office")), in_use(0));
+    run(store, Command::DeleteSchedule(DeleteSchedule { schedule: "s".into() }));
+    assert_eq!(run(store, delete("office")), Reply::Done);
+    assert_eq!(run(store, delete("office")), missing());
+    assert_eq!(run(store, update("office")), missing());
+}
+
+#[test]
+fn a_calendar_follows_the_time_zone_database_and_keeps_its_zone_in_it() {
+    let store = &mut MemoryStore::default();
+    run(store, declare("office", 0, &[2]));
+
+    let mut incomplete = bundled_tzdb_update();
+    incomplete.zones.retain(|zone| !zone.names.iter().any(|name| name == "America/Vancouver"));
+    let refused = run(store, Command::RenewTimeZones(incomplete));
+    assert!(matches!(refused, Reply::Refused(Refusal::TimeZoneInCalendar { .. })), "{refused:?}");
+
+    let mut machine = Machine::open(store).unwrap();
+    machine.apply(store, NOW_MS, vec![Command::RenewTimeZones(bundled_tzdb_update())]).unwrap();
+    assert_eq!(opening_hour(&machine), 16);
+    assert_eq!(opening_hour(&Machine::open(store).unwrap()), 16);
+}
+
+#[test]
+fn one_user_cannot_take_all_calendars() {
+    let store = &mut MemoryStore::default();
+    let commands = (0..CALENDARS_MAX / 2).map(|number| declare(&number.to_string(), 0, &[1])).collect();
+    Machine::open(store).unwrap().apply(store, NOW_MS, commands).unwrap();
+    assert!(matches!(run(store, declare("more", 0, &[1])), Reply::Refused(Refusal::UserQuotaExceeded { .. })));
+    assert_eq!(run(store, declare("0", 1, &[2])), Reply::CalendarDeclared(CalendarOutcome::Updated));
+
+    let taken_over = DeclareCalendar { owner: "bob".into(), ..declaration("0", 2, &[2]) };
+    run(store, Command::DeclareCalendar(Box::new(taken_over)));
+    assert_eq!(run(store, declare("more", 0, &[1])), Reply::CalendarDeclared(CalendarOutcome::Created));
+}
