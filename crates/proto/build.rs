@@ -26,6 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dwell/v1/schedules.proto",
         "dwell/v1/calendars.proto",
         "dwell/v1/outboxes.proto",
+        "dwell/v1/files.proto",
         "dwell/v1/time_zones.proto",
         "dwell/v1/cluster.proto",
         "dwell/v1/namespaces.proto",

@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod calendars;
 pub(crate) mod cluster;
 pub(crate) mod exchanges;
+pub(crate) mod files;
 pub(crate) mod incomplete_reads;
 pub(crate) mod inventory;
 pub(crate) mod exclusive_owner;

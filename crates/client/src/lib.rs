@@ -120,6 +120,9 @@ pub use dwell_proto::v1::{ConsumerState, QueueConsumer, QueueHealth, QueueRates,
 pub use dwell_proto::v1::{
     CronDialect, DeclareScheduleResponse as ScheduleDeclared, ListSchedulesResponse as SchedulePage, Overlap,
 };
+pub use dwell_proto::v1::{
+    DeclareFileRequest, File as FileRecord, FileObject, RecordFileObjectRequest, RecordedObject, file_object,
+};
 pub use dwell_proto::v1::{DelayQueue, ListDelayQueuesResponse as DelayQueues};
 pub use dwell_proto::v1::{DurableProducer, ProducerSequence};
 pub use dwell_proto::v1::{

@@ -20,6 +20,7 @@ mod schedule;
 mod calendar;
 mod suspension;
 mod outbox;
+mod file;
 pub(crate) mod admin;
 pub(crate) mod tick;
 mod pause;
@@ -89,6 +90,8 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::ReportOutbox(report) => outbox::report(step, report),
         Command::MarkOutboxAbsent(id) => Ok(outbox::mark_absent(step, &id)),
         Command::DeleteOutbox(id) => outbox::delete(step, id),
+        Command::DeclareFile(command) => file::declare(step, *command),
+        Command::RecordFileObject(command) => file::record(step, *command),
         Command::Attach(command) => session::attach(step, &command),
         Command::Detach(command) => session::detach(step, &command),
         Command::DetachAll(_) => Ok(session::detach_all(step)),

@@ -84,8 +84,9 @@ pub use query::vitals::{Abandonment, GroupObstacle, LATE_AFTER_MS, Obstacle, Vit
 pub use query::workload::Workload;
 pub use record::{
     AppliedPolicies, CalendarRecord, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition,
-    FiringOutcome, FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind, MessageRecord, MovedFrom,
-    MovedSchedule, MutationOutcome, NamespaceRecord, OutboxRecord, QueueKind, Totals, UserRecord,
+    FileRecord, FiringOutcome, FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind,
+    MessageRecord, MovedFrom, MovedSchedule, MutationOutcome, NamespaceRecord, OutboxRecord, QueueKind, Totals,
+    UserRecord,
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::periods::{CalendarUnit, Periods, PeriodsError};

@@ -61,6 +61,12 @@ pub const LEASES_MAX: usize = 1_000_000;
 pub const PRODUCER_WINDOW: u64 = 256;
 /// Maximum number of durable producers per namespace. Each uses up to 1 KiB of memory.
 pub const DURABLE_PRODUCERS_MAX: usize = 1000;
+/// Maximum number of files of `dwell apply` per namespace.
+pub const FILES_MAX: usize = 200;
+/// Maximum memory for the objects that one file has declared. This is enough for about 15,000 objects.
+pub const FILE_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum size of the identity of one such object, which is part of a key. Only a binding with headers can reach it.
+pub const FILE_OBJECT_BYTES_MAX: usize = 2048;
 /// Maximum number of outboxes per namespace. The last report of each is held in memory.
 pub const OUTBOXES_MAX: usize = 100;
 /// Maximum length of the problem in an outbox's report, in bytes.

@@ -9,6 +9,7 @@ pub(crate) mod consumers;
 pub(crate) mod push;
 mod outboxes;
 pub(crate) mod calendars;
+mod files;
 pub(crate) mod owned_work;
 pub(crate) mod vitals;
 pub(crate) mod fullness;

@@ -16,6 +16,7 @@ mod calendar;
 mod schedule;
 mod namespace;
 mod outbox;
+mod file;
 mod policy;
 mod push;
 mod queue;
@@ -27,6 +28,7 @@ mod time_zones;
 
 pub use calendar::*;
 pub use failure::*;
+pub use file::*;
 pub use history::*;
 pub use message::*;
 pub use namespace::*;

@@ -193,6 +193,12 @@ pub enum Refusal {
     OutboxNotFound { outbox: String },
     #[error("the namespace has reached its limit of {limit} outboxes; delete those that are no longer in use")]
     TooManyOutboxes { limit: usize },
+    #[error("version {version} of file `{file}` is not the current one, because another run has applied the file")]
+    FileChanged { file: String, version: u32 },
+    #[error("the record of file `{file}` has reached its limit of {limit} bytes; prune it, or split the file")]
+    FileTooLarge { file: String, limit: usize },
+    #[error("the namespace has reached its limit of {limit} files; empty and prune those that are no longer in use")]
+    TooManyFiles { limit: usize },
     #[error("queue `{queue}` already has a consumer; exclusive consumers require sole access to the queue")]
     QueueInExclusiveUse { queue: String },
     #[error("queue `{queue}` is exclusively owned by another client")]

@@ -25,6 +25,7 @@ pub(crate) mod last_failures;
 mod consumers;
 mod producers;
 mod outboxes;
+mod files;
 mod topology;
 mod policies;
 mod schedules;
@@ -49,6 +50,7 @@ pub(crate) use consumers::{ConsumerHandler, Consumers};
 pub(crate) use contents::{Contents, Entry, Hints, IdPage, IndexRow, scan_index};
 pub(crate) use due_index::{DueIndex, Resolution, due_before};
 pub(crate) use due_scan::scan_due;
+pub(crate) use files::Files;
 pub(crate) use filter_scan::{FilterScan, Visit};
 pub(crate) use held::Held;
 pub(crate) use held::route_cache::RouteCache;
@@ -92,6 +94,7 @@ pub(crate) struct State {
     pub consumers: Consumers,
     pub producers: Producers,
     pub outboxes: Outboxes,
+    pub files: Files,
     pub topology: Topology,
     pub policies: Policies,
     pub tzdb: ActiveTzdb,
@@ -151,6 +154,7 @@ impl State {
             recall_patterns: RecallPatterns::default(),
             producers: Producers::load(store, &mut quotas)?,
             outboxes: Outboxes::load(store, &mut quotas)?,
+            files: Files::load(store, &mut quotas)?,
             quotas,
             leases,
             queues,

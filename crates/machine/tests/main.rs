@@ -12,6 +12,7 @@ mod limits;
 mod malformed_input;
 mod model;
 mod outboxes;
+mod files;
 mod pinned;
 mod policies;
 mod prefetch;

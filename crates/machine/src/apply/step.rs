@@ -11,9 +11,9 @@ use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::Applied;
 use crate::state::mutation_rules::{Context, Reserved};
 use crate::state::{
-    ActiveTzdb, Calendars, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, IdIndex,
-    Leases, Meta, OrderingGroups, Outboxes, OutcomeCache, Policies, Producers, Queues, ReadAhead, RecallPatterns,
-    RouteCache, ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
+    ActiveTzdb, Calendars, Catalog, Clock, ConsoleSessions, ConsumerHandler, Consumers, Contents, DueIndex, Files,
+    IdIndex, Leases, Meta, OrderingGroups, Outboxes, OutcomeCache, Policies, Producers, Queues, ReadAhead,
+    RecallPatterns, RouteCache, ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -31,6 +31,7 @@ pub(crate) struct Step<'a, S> {
     pub consumers: &'a mut Consumers,
     pub producers: &'a mut Producers,
     pub outboxes: &'a mut Outboxes,
+    pub files: &'a mut Files,
     pub topology: &'a mut Topology,
     pub policies: &'a mut Policies,
     pub tzdb: &'a mut ActiveTzdb,
@@ -93,6 +94,7 @@ impl<'a, S> Step<'a, S> {
             consumers: &mut state.consumers,
             producers: &mut state.producers,
             outboxes: &mut state.outboxes,
+            files: &mut state.files,
             topology: &mut state.topology,
             policies: &mut state.policies,
             tzdb: &mut state.tzdb,

@@ -5,6 +5,7 @@ use super::cluster::{AdvanceIds, Identify};
 use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSessions};
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
 use super::exchange::{Binding, DeclareExchange, DeleteExchange, DestinationKind, Unbind};
+use super::file::{DeclareFile, RecordFileObject};
 use super::message::{DeleteProducer, Publish, Transact};
 use super::mutation::{ForgetHistory, MoveMatching, Mutate, MutateById, MutateMatching};
 use super::namespace::{
@@ -137,6 +138,10 @@ pub enum Command {
     TouchConsoleSessions(TouchConsoleSessions),
     #[prost(message, tag = "82")]
     EndConsoleSessions(EndConsoleSessions),
+    #[prost(message, boxed, tag = "140")]
+    DeclareFile(Box<DeclareFile>),
+    #[prost(message, boxed, tag = "141")]
+    RecordFileObject(Box<RecordFileObject>),
     #[prost(message, boxed, tag = "117")]
     Pinned(Box<Pinned>),
     #[prost(message, tag = "120")]

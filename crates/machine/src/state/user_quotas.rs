@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::limits::{
-    BINDINGS_MAX, CALENDARS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, LEASES_MAX,
-    OUTBOXES_MAX, PUSH_QUEUES_MAX, QUEUES_MAX, SCHEDULES_MAX,
+    BINDINGS_MAX, CALENDARS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, DURABLE_PRODUCERS_MAX, EXCHANGES_MAX, FILES_MAX,
+    LEASES_MAX, OUTBOXES_MAX, PUSH_QUEUES_MAX, QUEUES_MAX, SCHEDULES_MAX,
 };
 use crate::refusal::Refusal;
 
@@ -35,9 +35,10 @@ pub(crate) enum Resource {
     DurableProducers,
     Outboxes,
     Calendars,
+    Files,
 }
 
-const RESOURCES: usize = 11;
+const RESOURCES: usize = 12;
 
 impl Resource {
     fn limit(self) -> usize {
@@ -53,6 +54,7 @@ impl Resource {
             Resource::DurableProducers => DURABLE_PRODUCERS_MAX,
             Resource::Outboxes => OUTBOXES_MAX,
             Resource::Calendars => CALENDARS_MAX,
+            Resource::Files => FILES_MAX,
         }
     }
 
@@ -70,6 +72,7 @@ impl Resource {
             Resource::DurableProducers => "durable producers",
             Resource::Outboxes => "outboxes",
             Resource::Calendars => "calendars",
+            Resource::Files => "files",
         }
     }
 
@@ -88,6 +91,7 @@ impl Resource {
             Resource::DurableProducers => Refusal::TooManyProducers { limit },
             Resource::Outboxes => Refusal::TooManyOutboxes { limit },
             Resource::Calendars => Refusal::TooManyCalendars { limit },
+            Resource::Files => Refusal::TooManyFiles { limit },
         }
     }
 }

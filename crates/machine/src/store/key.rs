@@ -194,6 +194,11 @@ pub(crate) fn outbox(user: &str, name: &str) -> Vec<u8> {
     [user.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
+/// Returns the key of a `FileObjects` row. A file's name contains no control characters, so a zero byte terminates it.
+pub(crate) fn file_object(file: &str, object: &[u8]) -> Vec<u8> {
+    [file.as_bytes(), &[0], object].concat()
+}
+
 /// The action that a timer performs. Timers with the same due time fire in the order of these variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]

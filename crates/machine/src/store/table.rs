@@ -101,11 +101,15 @@ pub enum Table {
     Outboxes = 44,
     /// The definition of each calendar, keyed by name.
     Calendars = 45,
+    /// The version of each file of `dwell apply`, keyed by name.
+    Files = 46,
+    /// The objects that those files have declared, keyed by file name and object.
+    FileObjects = 47,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 44] = [
+    pub const ALL: [Table; 46] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -150,10 +154,12 @@ impl Table {
         Table::Positions,
         Table::Outboxes,
         Table::Calendars,
+        Table::Files,
+        Table::FileObjects,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 46;
+    pub const TAGS_END: usize = 48;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.

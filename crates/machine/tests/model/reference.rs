@@ -384,6 +384,7 @@ impl Reference {
                 panic!("outboxes are tested separately")
             }
             Command::DeclareCalendar(_) | Command::DeleteCalendar(_) => panic!("calendars are tested separately"),
+            Command::DeclareFile(_) | Command::RecordFileObject(_) => panic!("files are tested separately"),
             Command::ResumeNamespace(_) => panic!("pauses are tested separately"),
             Command::SetStorageLimits(_) => panic!("storage limits are tested separately"),
             Command::Pinned(_) => panic!("pinned commands are tested separately"),

@@ -6,6 +6,7 @@ use dwell_machine::DEFAULT_EXCHANGE_ALIAS;
 use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::api::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_proto::v1::binding::Destination;
+use dwell_proto::v1::file_object::Id;
 use dwell_proto::{externalscaler, v1};
 
 use self::Requirement::{Browse, Configure, DeclareReplyQueue, Enqueue, List, Read, Recall, User, Write};
@@ -185,6 +186,19 @@ pub fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
         None => None,
     };
     std::iter::once(Read(&binding.exchange)).chain(destination).collect()
+}
+
+/// Returns the requirements for changing the objects of a file. They include those for deleting the object, because a
+/// user with more permissions may prune the file later.
+pub fn recorded(request: &v1::RecordFileObjectRequest) -> Requirements<'_> {
+    let mut needs = match request.object.as_ref().and_then(|object| object.id.as_ref()) {
+        Some(Id::Queue(name) | Id::Exchange(name) | Id::Schedule(name) | Id::Calendar(name)) => vec![Configure(name)],
+        Some(Id::Binding(given)) => binding(Some(given)),
+        Some(Id::Policy(_) | Id::OperatorPolicy(_)) => vec![Requirement::Administrator],
+        None => Vec::new(),
+    };
+    needs.push(Configure(&request.file));
+    needs
 }
 
 impl PermissionRule for externalscaler::ScaledObjectRef {

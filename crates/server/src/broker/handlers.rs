@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod consume;
 pub mod deliveries;
 pub mod exchanges;
+pub mod files;
 mod forget;
 pub mod inventory;
 pub mod leases;

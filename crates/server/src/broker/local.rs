@@ -20,6 +20,7 @@ use crate::broker::handlers::calendars::CalendarsHandler;
 use crate::broker::handlers::cluster::ClusterHandler;
 use crate::broker::handlers::consume::ConsumeHandler;
 use crate::broker::handlers::exchanges::ExchangesHandler;
+use crate::broker::handlers::files::FilesHandler;
 use crate::broker::handlers::inventory::InventoryHandler;
 use crate::broker::handlers::leases::LeasesHandler;
 use crate::broker::handlers::membership::MembershipHandler;
@@ -54,6 +55,7 @@ pub struct LocalBroker {
     pub(super) membership: MembershipHandler,
     pub(super) namespaces: NamespacesHandler,
     pub(super) outboxes: OutboxesHandler,
+    pub(super) files: FilesHandler,
     pub(super) pause: PauseHandler,
     pub(super) policies: PoliciesHandler,
     pub(super) producers: ProducersHandler,
@@ -83,6 +85,7 @@ impl LocalBroker {
             membership: MembershipHandler::new(resources),
             namespaces: NamespacesHandler::new(resources),
             outboxes: OutboxesHandler::new(resources),
+            files: FilesHandler::new(resources),
             pause: PauseHandler::new(resources),
             policies: PoliciesHandler::new(resources),
             producers: ProducersHandler::new(resources),

@@ -12,8 +12,8 @@ use crate::auth::Requirement::{
     Administrator, Admitted, AnyChange, Backup, Browse, Configure, List, Membership, Purge, Read, User, Write,
 };
 use crate::auth::requirements::{
-    PermissionRule, Requirements, binding, declared, is_purge, named_queues, recalled, selected, targets, targets_of,
-    updated, viewed,
+    PermissionRule, Requirements, binding, declared, is_purge, named_queues, recalled, recorded, selected, targets,
+    targets_of, updated, viewed,
 };
 use crate::broker::context::CallContext;
 use crate::broker::local::{Handler, Handling, LocalBroker};
@@ -153,6 +153,10 @@ operations! {
         DeleteOutboxRequest => outboxes.delete_outbox, Change, |request| {
             vec![if request.user.is_some() { Administrator } else { AnyChange }]
         };
+        // The records of `dwell apply`.
+        DeclareFileRequest => files.declare_file, Change, |it| vec![Configure(&it.file)];
+        RecordFileObjectRequest => files.record_file_object, Change, recorded;
+        GetFileRequest => files.get_file, Status, |it| vec![List(&it.file)];
         // Operations on stored messages. The recall permission also covers messages published by other users.
         RecallRequest => inventory.recall, Targeted, |it| recalled(it.target.as_ref());
         RescheduleRequest => inventory.reschedule, Targeted, |it| recalled(it.target.as_ref());

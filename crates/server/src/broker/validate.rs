@@ -12,6 +12,7 @@ mod enums;
 mod error_groups;
 mod exchanges;
 mod failed;
+mod files;
 mod history;
 #[cfg(test)]
 mod malformed_input_tests;
@@ -37,6 +38,7 @@ pub use calendars::{CalendarPreview, compiled_calendar, declare_calendar, previe
 pub use consume::{attach, demand, receive, set_credit};
 pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};
+pub use files::{declare_file, file_object, record_file_object};
 pub use history::{history_subject, job_outcomes};
 pub use inventory::{
     Named, Scope, Selected, Wanted, batched_target, browse, export, forecast, keeps_history, moved, mutation_batch,

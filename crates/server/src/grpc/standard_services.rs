@@ -42,6 +42,7 @@ pub async fn report_health(reporter: &HealthReporter, status: ServingStatus) {
         v1::inventory_server::SERVICE_NAME,
         v1::schedules_server::SERVICE_NAME,
         v1::outboxes_server::SERVICE_NAME,
+        v1::files_server::SERVICE_NAME,
         v1::membership_server::SERVICE_NAME,
         v1::namespaces_server::SERVICE_NAME,
         <ExternalScalerServer<Scaler> as NamedService>::NAME,

@@ -226,6 +226,10 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let exchange = v1::DeclareExchangeRequest { exchange: "x".into(), ..Default::default() };
     let scaler_metadata = [("queue".to_owned(), "q".to_owned())].into();
     let scaled = ScaledObjectRef { name: "workers".into(), namespace: "default".into(), scaler_metadata };
+    let record = |id| {
+        let object = Some(v1::FileObject { id: Some(id) });
+        v1::RecordFileObjectRequest { file: q(), object, ..Default::default() }.encode_to_vec()
+    };
     let list = Vec::new;
     vec![
         ("Messages/Publish", publish.encode_to_vec(), "w"),
@@ -403,6 +407,10 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Calendars/GetCalendar", list(), ""),
         ("Calendars/ListCalendars", list(), ""),
         ("Calendars/PreviewCalendar", list(), ""),
+        ("Files/DeclareFile", v1::DeclareFileRequest { file: q(), ..Default::default() }.encode_to_vec(), "c"),
+        ("Files/RecordFileObject", record(v1::file_object::Id::Queue(q())), "c"),
+        ("Files/RecordFileObject", record(v1::file_object::Id::Policy(q())), "ca"),
+        ("Files/GetFile", v1::GetFileRequest { file: q() }.encode_to_vec(), "v"),
         ("Outboxes/ReportOutbox", list(), "x"),
         ("Outboxes/ListOutboxes", list(), ""),
         ("Outboxes/DeleteOutbox", list(), "x"),

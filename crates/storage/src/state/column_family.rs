@@ -50,6 +50,8 @@ impl Family {
             | Table::Consumers
             | Table::Producers
             | Table::Positions
+            | Table::Files
+            | Table::FileObjects
             | Table::Outboxes
             | Table::Leases
             | Table::Places

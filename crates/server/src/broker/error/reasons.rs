@@ -70,6 +70,8 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::TooManyPolicies { .. }
         | Refusal::TooManyProducers { .. }
         | Refusal::TooManyOutboxes { .. }
+        | Refusal::TooManyFiles { .. }
+        | Refusal::FileTooLarge { .. }
         | Refusal::TooManySchedules { .. }
         | Refusal::TooManyCalendars { .. }
         | Refusal::TooManyConsumers { .. }
@@ -108,6 +110,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::PositionMismatch { .. } => new(Reason::PositionMismatch),
         Refusal::ProducerNotFound { .. } => new(Reason::ProducerNotFound),
         Refusal::OutboxNotFound { .. } => new(Reason::OutboxNotFound),
+        Refusal::FileChanged { .. } => new(Reason::ConcurrentChange),
         Refusal::NotTheFirstUser
         | Refusal::LastAdministrator { .. }
         | Refusal::UserIsExternal { .. }
