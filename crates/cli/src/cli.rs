@@ -5,8 +5,9 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, backup, bench, cluster, completion, consume, dev, error_groups, exchange, get, import, list, man, mutate,
-    namespace, outbox, pod, policy, publish, queue, schedule, server, test_server, timeline, transfer, user, version,
+    amqp, apply, backup, bench, cluster, completion, consume, dev, error_groups, exchange, get, import, list, man,
+    mutate, namespace, outbox, pod, policy, publish, queue, schedule, server, test_server, timeline, transfer, user,
+    version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -93,6 +94,12 @@ pub enum Command {
     /// Expire messages now, which dead-letters or drops them
     #[command(after_help = mutate::EXIT_STATUS)]
     Expire(mutate::SelectorArguments),
+    /// Declare queues, exchanges, bindings, policies, calendars and schedules from a file
+    ///
+    /// Creates what is missing and updates what differs. Raise the file's `version` with every change. The command is
+    /// safe to repeat, and continues a run that was interrupted.
+    #[command(after_help = apply::EXIT_STATUS)]
+    Apply(apply::ApplyArguments),
     /// Create, configure, inspect, pause and delete queues
     #[command(subcommand)]
     Queue(queue::QueueCommand),
@@ -193,6 +200,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::TestServer(arguments) => Box::pin(test_server::run(global.zone(), arguments)),
         Command::Amqp(arguments) => Box::pin(amqp::run(without_namespace, arguments)),
         Command::Namespace(command) => Box::pin(namespace::run(without_namespace, command)),
+        Command::Apply(arguments) => Box::pin(apply::run(global, arguments)),
         Command::Queue(command) => Box::pin(queue::run(global, command)),
         Command::Exchange(command) => Box::pin(exchange::run(global, command)),
         Command::Policy(command) => Box::pin(policy::run(global, command)),

@@ -6,6 +6,7 @@ mod pause;
 
 pub mod transfer;
 pub mod amqp;
+pub mod apply;
 pub mod backup;
 pub mod bench;
 pub mod cluster;

@@ -6,7 +6,8 @@
 //! The modules, lowest layer first:
 //!
 //! - `definitions`, `mapping`: the contents of the file, and the namespace of each virtual host.
-//! - `state`, `plan`, `planner`: what the cluster has, and what to create.
+//! - `state`, `plan`, `planner`: what the cluster has, and what to create. The objects inside a namespace are planned
+//!   and declared by `dwell-apply`.
 //! - `selection`, `topology`: reading the file, and importing its definitions.
 //! - `source`, `remaining_delay`, `drain`: the connection to RabbitMQ, and moving its messages.
 

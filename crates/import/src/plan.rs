@@ -4,13 +4,11 @@ use std::fmt;
 
 use anyhow::Context as _;
 use dwell_admin::Report;
-use dwell_client::{
-    Binding, Client, Destination, Error, ErrorReason, ExchangeSettings, Failure, NamespaceSettings, Permission, Policy,
-    QueueType,
-};
+use dwell_apply::{Action, Object as Declaration, is_rejection};
+use dwell_client::{Client, Error, NamespaceSettings, Permission, QueueType};
 use serde_json::json;
 
-use crate::definitions::{ImportedQueue, ImportedUser};
+use crate::definitions::ImportedUser;
 
 /// The kinds of object that the summary counts.
 const KINDS: [&str; 6] = ["policies", "exchanges", "queues", "bindings", "users", "permissions"];
@@ -20,10 +18,8 @@ const KINDS: [&str; 6] = ["policies", "exchanges", "queues", "bindings", "users"
 pub enum Object {
     Namespace(NamespaceSettings),
     DefaultQueueType(QueueType),
-    Policy(Box<Policy>),
-    Exchange(String, ExchangeSettings),
-    Queue(Box<ImportedQueue>),
-    Binding(Binding),
+    /// A policy, an exchange, a queue or a binding.
+    Declaration(Declaration),
     User(ImportedUser),
     Permission(String, Permission),
 }
@@ -31,11 +27,11 @@ pub enum Object {
 impl Object {
     fn kind(&self) -> Option<&'static str> {
         Some(match self {
-            Object::Namespace(_) | Object::DefaultQueueType(_) => return None,
-            Object::Policy(_) => "policies",
-            Object::Exchange(..) => "exchanges",
-            Object::Queue(_) => "queues",
-            Object::Binding(_) => "bindings",
+            Object::Declaration(Declaration::Policy(_)) => "policies",
+            Object::Declaration(Declaration::Exchange(..)) => "exchanges",
+            Object::Declaration(Declaration::Queue(..)) => "queues",
+            Object::Declaration(Declaration::Binding(_)) => "bindings",
+            Object::Namespace(_) | Object::DefaultQueueType(_) | Object::Declaration(_) => return None,
             Object::User(_) => "users",
             Object::Permission(..) => "permissions",
         })
@@ -48,18 +44,7 @@ impl Object {
                 cluster.create_namespace(client.namespace(), settings.clone()).await.map(drop)
             }
             Object::DefaultQueueType(queue_type) => client.set_default_queue_type(*queue_type).await,
-            Object::Policy(policy) => client.set_policy(Policy::clone(policy)).await,
-            Object::Exchange(name, settings) => client.declare_exchange(name, settings.clone()).await.map(drop),
-            Object::Queue(queue) => {
-                let declared = client.declare_queue(&queue.name, queue.settings.clone()).await?;
-                // The queue has kept its other settings, so the definition was not imported.
-                if declared.superseded {
-                    let text = format!("queue `{}` differs: {}", queue.name, declared.warnings.join("; "));
-                    return Err(Error::AlreadyExists(Failure::new(ErrorReason::QueueConflict, text)));
-                }
-                Ok(())
-            }
-            Object::Binding(binding) => client.bind(binding.clone()).await.map(drop),
+            Object::Declaration(object) => object.declare(client, &Action::Create, 0).await.map(drop),
             Object::User(user) if user.password_hash.is_empty() => {
                 let password = Some(user.password.clone()).filter(|password| !password.is_empty());
                 cluster.add_user(&user.name, password, user.administrator, Permission::default(), None).await
@@ -77,26 +62,11 @@ impl fmt::Display for Object {
         match self {
             Object::Namespace(_) => write!(formatter, "the namespace"),
             Object::DefaultQueueType(_) => write!(formatter, "the default queue type"),
-            Object::Policy(policy) if policy.operator => write!(formatter, "operator policy {}", policy.name),
-            Object::Policy(policy) => write!(formatter, "policy {}", policy.name),
-            Object::Exchange(name, _) => write!(formatter, "exchange {name}"),
-            Object::Queue(queue) => write!(formatter, "queue {}", queue.name),
-            Object::Binding(binding) => {
-                let (Destination::Queue(destination) | Destination::ToExchange(destination)) = &binding.destination;
-                write!(formatter, "binding from {} to {destination}", binding.exchange)
-            }
+            Object::Declaration(object) => write!(formatter, "{}", object.id()),
             Object::User(user) => write!(formatter, "user {}", user.name),
             Object::Permission(user, _) => write!(formatter, "permissions of user {user}"),
         }
     }
-}
-
-/// The action that an import takes for a valid object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
-    Create,
-    /// Leaves the existing object unchanged.
-    Keep,
 }
 
 #[derive(Debug, Default)]
@@ -145,19 +115,6 @@ impl Plan {
         print_warnings(report, &self.warnings)?;
         print_warnings(report, &self.rejections())
     }
-}
-
-/// Returns whether the cluster refused one object, and may still accept others.
-fn is_rejection(error: &Error) -> bool {
-    let is_refused = matches!(
-        error,
-        Error::AlreadyExists(_)
-            | Error::InvalidArgument(_)
-            | Error::FailedPrecondition(_)
-            | Error::NotFound(_)
-            | Error::PermissionDenied(_)
-    );
-    is_refused || error.reason() == Some(ErrorReason::LimitReached)
 }
 
 pub fn print_warnings(report: &dyn Report, warnings: &[String]) -> anyhow::Result<()> {

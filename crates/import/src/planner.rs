@@ -3,18 +3,16 @@
 //! The importer's permissions and the namespace's quotas are left to the server, which enforces them in a real run.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU32;
 
-use anyhow::{Result, bail, ensure};
-use dwell_client::{
-    Binding, DEFAULT_NAMESPACE, Destination, Exchange, ExchangeKind, ExchangeSettings, NamespaceSettings, Permission,
-    Policy, Queue, QueueType,
-};
-use dwell_server::precheck::{self, POLICIES_MAX, USERS_MAX};
+use anyhow::{Result, ensure};
+use dwell_apply::{Action, NamespaceState, Object as Declaration};
+use dwell_client::file_object::Id;
+use dwell_client::{Binding, DEFAULT_NAMESPACE, NamespaceSettings, Permission, QueueType};
+use dwell_server::precheck::{self, USERS_MAX};
 
-use crate::definitions::{Definitions, ImportedQueue, ImportedUser};
-use crate::plan::{Action, Object, Plan};
-use crate::state::{ClusterState, NamespaceState, grants_anything};
+use crate::definitions::{Definitions, ImportedUser};
+use crate::plan::{Object, Plan};
+use crate::state::{ClusterState, grants_anything};
 
 /// Plans the import of virtual hosts. Each planned object is added to the state, so that later decisions account for it.
 #[derive(Default)]
@@ -26,7 +24,8 @@ pub struct Planner {
     /// The warnings about users that an earlier plan contains.
     user_warnings: BTreeSet<String>,
     namespace: String,
-    state: NamespaceState,
+    /// The planner for the objects inside that namespace.
+    objects: dwell_apply::Planner,
     plan: Plan,
 }
 
@@ -54,20 +53,20 @@ impl Planner {
         warnings.extend(drain_warnings);
         warnings.extend(user_warnings.into_iter().filter(|warning| self.user_warnings.insert(warning.clone())));
         self.namespace = namespace.to_owned();
-        self.state = state;
+        self.objects = dwell_apply::Planner::without_updates(state);
         self.plan.warnings = warnings;
         self.add_namespace()?;
         self.add_importer_permission();
         if default_queue_type == QueueType::Quorum {
             self.add(Object::DefaultQueueType(default_queue_type));
         }
-        policies.into_iter().for_each(|policy| self.add(Object::Policy(Box::new(policy))));
-        exchanges.into_iter().for_each(|(name, settings)| self.add(Object::Exchange(name, settings)));
-        queues.into_iter().for_each(|queue| self.add(Object::Queue(Box::new(queue))));
+        policies.into_iter().for_each(|policy| self.declare(Declaration::Policy(Box::new(policy))));
+        exchanges.into_iter().for_each(|(name, settings)| self.declare(Declaration::Exchange(name, settings)));
+        queues.into_iter().for_each(|queue| self.declare(Declaration::Queue(queue.name, Box::new(queue.settings))));
         for binding in bindings {
             match self.missing_end(&binding) {
-                Some(reason) => self.warn(format!("{} skipped: {reason}", Object::Binding(binding))),
-                None => self.add(Object::Binding(binding)),
+                Some(reason) => self.warn(format!("{} skipped: {reason}", Declaration::Binding(binding).id())),
+                None => self.declare(Declaration::Binding(binding)),
             }
         }
         for user in users {
@@ -89,14 +88,16 @@ impl Planner {
         let action = match &mut object {
             Object::Namespace(_) => Ok(Action::Create),
             Object::DefaultQueueType(queue_type) => Ok(self.default_queue_type(*queue_type)),
-            Object::Policy(policy) => self.policy(policy),
-            Object::Exchange(name, settings) => self.exchange(name, settings),
-            Object::Queue(queue) => self.queue(queue),
-            Object::Binding(binding) => self.binding(binding),
+            Object::Declaration(object) => self.objects.decide(object),
             Object::User(user) => self.user(user),
             Object::Permission(user, permission) => self.permission(user, permission),
         };
         self.plan.steps.push((object, action));
+    }
+
+    fn declare(&mut self, object: Declaration) {
+        self.add(Object::Declaration(object));
+        self.plan.warnings.append(&mut self.objects.warnings);
     }
 
     fn warn(&mut self, warning: String) {
@@ -104,7 +105,7 @@ impl Planner {
     }
 
     fn add_namespace(&mut self) -> Result<()> {
-        if self.state.exists || self.namespace == DEFAULT_NAMESPACE {
+        if self.objects.state.exists || self.namespace == DEFAULT_NAMESPACE {
             return Ok(());
         }
         precheck::namespace(&self.namespace, self.replicas.unwrap_or_default())?;
@@ -139,7 +140,7 @@ impl Planner {
     }
 
     fn default_queue_type(&mut self, queue_type: QueueType) -> Action {
-        match self.state.policies.default_queue_type() {
+        match self.objects.state.policies.default_queue_type() {
             QueueType::Unspecified => return Action::Create,
             current if current != queue_type => {
                 self.warn("the namespace keeps its different default queue type".into())
@@ -149,94 +150,16 @@ impl Planner {
         Action::Keep
     }
 
-    fn policy(&mut self, policy: &Policy) -> Result<Action> {
-        let policies = &self.state.policies.policies;
-        if let Some(existing) = policies.iter().find(|it| it.name == policy.name && it.operator == policy.operator) {
-            if existing != policy {
-                self.warn(format!("policy {}: already exists with a different definition, which is kept", policy.name));
-            }
-            return Ok(Action::Keep);
-        }
-        precheck::policy(policy)?;
-        ensure!(policies.len() < POLICIES_MAX, "the namespace has reached the limit of {POLICIES_MAX} policies");
-        self.state.policies.policies.push(policy.clone());
-        Ok(Action::Create)
-    }
-
-    fn exchange(&mut self, name: &str, settings: &ExchangeSettings) -> Result<Action> {
-        let request = settings.clone().into_request(name);
-        precheck::exchange(&request)?;
-        let exchange = Exchange {
-            kind: request.kind,
-            alternate: request.alternate,
-            routes_when_due: request.routes_when_due,
-            hash_header: request.hash_header,
-            hash_property: request.hash_property,
-            ..Exchange::default()
-        };
-        if let Some(existing) = self.state.exchanges.get(name) {
-            let routing = |it: &Exchange| (it.kind, it.routes_when_due, it.hash_property, it.hash_header.clone());
-            ensure!(routing(existing) == routing(&exchange), "it already exists with a different type or hash source");
-            ensure!(existing.alternate == exchange.alternate, "it already exists with a different alternate exchange");
-            return Ok(Action::Keep);
-        }
-        if exchange.routes_when_due {
-            let holding = format!("{name}@delayed");
-            match self.state.queues.get(&holding) {
-                Some(queue) => ensure!(queue.is_holding_queue, "the name of its holding queue, {holding}, is in use"),
-                None => self.insert_queue(Queue { name: holding, is_holding_queue: true, ..Queue::default() }),
-            }
-        }
-        self.state.exchanges.insert(name.to_owned(), exchange);
-        Ok(Action::Create)
-    }
-
-    fn queue(&mut self, queue: &ImportedQueue) -> Result<Action> {
-        let name = queue.name.as_str();
-        let settings = queue.settings.values();
-        precheck::queue(name, settings)?;
-        if let Some(existing) = self.state.queues.get(name) {
-            let Some(field) = precheck::queue_conflict(existing, settings) else { return Ok(Action::Keep) };
-            bail!("it already exists with a different `{field}`; update or delete the queue");
-        }
-        self.insert_queue(Queue { name: name.to_owned(), settings: Some(settings.clone()), ..Queue::default() });
-        Ok(Action::Create)
-    }
-
-    fn insert_queue(&mut self, queue: Queue) {
-        self.state.queues.insert(queue.name.clone(), queue);
-    }
-
     /// Returns an explanation if a binding's source or destination will not exist after the import.
     fn missing_end(&self, binding: &Binding) -> Option<String> {
-        let (end, hint) = match &binding.destination {
-            _ if !self.state.exchanges.contains_key(&binding.exchange) => {
-                (format!("exchange {}", binding.exchange), true)
-            }
-            Destination::ToExchange(name) if !self.state.exchanges.contains_key(name) => {
-                (format!("exchange {name}"), true)
-            }
-            Destination::Queue(name) if !self.state.queues.contains_key(name) => (format!("queue {name}"), false),
-            _ => return None,
-        };
+        let end = self.objects.state.missing_end(binding)?;
+        let hint = matches!(end.0, Id::Exchange(_));
+        let end = end.to_string();
         if self.plan.steps.iter().any(|(object, action)| action.is_err() && object.to_string() == end) {
             return Some(format!("{end} is rejected"));
         }
         let hint = if hint { "; if it is internal, RabbitMQ does not export it, so add it to the file" } else { "" };
         Some(format!("{end} is neither in the file nor in the namespace{hint}"))
-    }
-
-    fn binding(&mut self, binding: &Binding) -> Result<Action> {
-        if self.state.similar_bindings(binding).contains(binding) {
-            return Ok(Action::Keep);
-        }
-        precheck::binding(binding.clone().into())?;
-        if self.state.exchanges.get(&binding.exchange).is_some_and(|it| it.kind() == ExchangeKind::ConsistentHash) {
-            let key = &binding.routing_key;
-            ensure!(key.parse::<NonZeroU32>().is_ok(), "its key must be a weight from 1 to {} (got `{key}`)", u32::MAX);
-        }
-        self.state.similar_bindings(binding).push(binding.clone());
-        Ok(Action::Create)
     }
 
     /// Plans a user, and removes the password if the cluster would not accept it.
@@ -281,15 +204,17 @@ impl Planner {
     /// Returns warnings about where an object sends dead letters and unroutable messages.
     fn target_warnings(&self, object: &Object) -> Vec<String> {
         let (dead_letter, key, alternate) = match object {
-            Object::Queue(queue) => {
-                let to = queue.settings.values().dead_letter.clone();
+            Object::Declaration(Declaration::Queue(_, settings)) => {
+                let to = settings.values().dead_letter.clone();
                 (to.as_ref().map(|to| to.exchange.clone()), to.and_then(|to| to.routing_key), None)
             }
-            Object::Policy(policy) => {
+            Object::Declaration(Declaration::Policy(policy)) => {
                 let settings = policy.settings.clone().unwrap_or_default();
                 (settings.dead_letter_exchange, settings.dead_letter_routing_key, settings.alternate_exchange)
             }
-            Object::Exchange(name, _) => (None, None, self.state.exchanges.get(name).map(|it| it.alternate.clone())),
+            Object::Declaration(Declaration::Exchange(name, _)) => {
+                (None, None, self.objects.state.exchanges.get(name).map(|it| it.alternate.clone()))
+            }
             _ => return Vec::new(),
         };
         let importer = &self.cluster.importer;
@@ -299,14 +224,17 @@ impl Planner {
                 "{object}: a message's routing key can send its dead letter to any queue that the queue's declarer may \
                  write to; imported queues are declared by user {importer}"
             )),
-            (Some(""), Some(queue)) if !queue.is_empty() && !self.state.queues.contains_key(&queue) => {
+            (Some(""), Some(queue)) if !queue.is_empty() && !self.objects.state.queues.contains_key(&queue) => {
                 warnings.push(format!("{object}: dead letters are unroutable until queue {queue} is declared"));
             }
             _ => {}
         }
         for (role, exchange) in [("dead-letter", dead_letter), ("alternate", alternate)] {
             let exchange = exchange.unwrap_or_default();
-            if !exchange.is_empty() && !exchange.starts_with("amq.") && !self.state.exchanges.contains_key(&exchange) {
+            if !exchange.is_empty()
+                && !exchange.starts_with("amq.")
+                && !self.objects.state.exchanges.contains_key(&exchange)
+            {
                 warnings.push(format!(
                     "{object}: messages are unroutable until its {role} exchange {exchange} is declared"
                 ));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use dwell_client::{Binding, Client, DEFAULT_NAMESPACE, Error, Exchange, Permission, PolicyList, Queue, User};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Permission, User};
 
 /// The cluster-wide state. The default value stands in for a cluster that a dry run cannot reach.
 #[derive(Debug, Default)]
@@ -32,43 +32,4 @@ impl ClusterState {
 
 pub fn grants_anything(Permission { configure, write, read, recall, view, browse }: &Permission) -> bool {
     [configure, write, read, recall, view, browse].into_iter().any(|pattern| !pattern.is_empty())
-}
-
-/// The contents of a namespace. The default value describes a namespace that does not exist.
-#[derive(Debug, Default)]
-pub struct NamespaceState {
-    pub exists: bool,
-    pub policies: PolicyList,
-    pub exchanges: BTreeMap<String, Exchange>,
-    pub queues: BTreeMap<String, Queue>,
-    /// The bindings, by source exchange and routing key.
-    pub bindings: BTreeMap<(String, String), Vec<Binding>>,
-}
-
-impl NamespaceState {
-    pub async fn read(cluster: &Client, namespace: &str) -> anyhow::Result<NamespaceState> {
-        if namespace != DEFAULT_NAMESPACE {
-            match cluster.describe_namespace(namespace).await {
-                Ok(_) => {}
-                Err(Error::NotFound(_)) => return Ok(NamespaceState::default()),
-                Err(error) => return Err(error.into()),
-            }
-        }
-
-        let mut state = NamespaceState { exists: true, ..NamespaceState::default() };
-        let client = cluster.with_namespace(namespace);
-        state.policies = client.list_policies().await?;
-        state.exchanges = client.list_exchanges("").await?.into_iter().map(|it| (it.name.clone(), it)).collect();
-        state.queues = client.list_queues("").await?.into_iter().map(|it| (it.name.clone(), it)).collect();
-        for binding in client.list_bindings("").await? {
-            // Imported bindings have no `declared_with`, so they match an existing binding with any value.
-            state.similar_bindings(&binding).push(Binding { declared_with: String::new(), ..binding });
-        }
-        Ok(state)
-    }
-
-    /// Returns the bindings that have the same source and routing key as `binding`.
-    pub fn similar_bindings(&mut self, binding: &Binding) -> &mut Vec<Binding> {
-        self.bindings.entry((binding.exchange.clone(), binding.routing_key.clone())).or_default()
-    }
 }

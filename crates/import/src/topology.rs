@@ -2,13 +2,14 @@
 
 use anyhow::Context as _;
 use dwell_admin::{Report, plural};
+use dwell_apply::NamespaceState;
 use dwell_client::{Client, DEFAULT_NAMESPACE, Error};
 use serde_json::json;
 
 use crate::plan::print_warnings;
 use crate::planner::Planner;
 use crate::selection::{Selection, VirtualHost};
-use crate::state::{ClusterState, NamespaceState};
+use crate::state::ClusterState;
 
 /// Plans the import of each virtual host, executes the plan unless this is a dry run, and reports it. New namespaces
 /// get `replicas` replicas, or the cluster's default. Existing objects are left unchanged.

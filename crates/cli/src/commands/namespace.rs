@@ -2,6 +2,8 @@
 
 mod restore;
 
+use std::io::Write as _;
+
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use dwell_client::{Client, Namespace, NamespaceSettings};
@@ -68,6 +70,16 @@ pub enum NamespaceCommand {
     Describe {
         /// Namespace name
         name: String,
+    },
+    /// Print the objects of a namespace as a file for `dwell apply`
+    ///
+    /// Applying the file changes no object. It has the objects that you may see, but no messages and no secrets.
+    Export {
+        /// Namespace name
+        name: String,
+        /// Value of the file's `name` field [default: the namespace name]
+        #[arg(long, value_name = "NAME")]
+        file_name: Option<String>,
     },
     /// Delete a namespace and all its queues, messages, exchanges, schedules and permissions
     ///
@@ -153,9 +165,25 @@ pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow:
         }
         NamespaceCommand::List => output::list(format, &client.list_namespaces().await?),
         NamespaceCommand::Describe { name } => describe(&client, &name, format).await,
+        NamespaceCommand::Export { name, file_name } => {
+            export(&client.with_namespace(&name), file_name.as_deref().unwrap_or(&name), format).await
+        }
         NamespaceCommand::Resume { name } => pause::print_resumed(format, &name, client.resume_namespace(&name).await?),
         NamespaceCommand::Delete { name, confirm } => delete(&client, &name, confirm, format).await,
     }
+}
+
+async fn export(client: &Client, file_name: &str, format: OutputFormat) -> anyhow::Result<()> {
+    let export = dwell_apply::export(client, file_name).await?;
+    for queue in &export.queues_with_secrets {
+        output::notice(format, &format!("queue {queue}: add its push secrets to create it in another namespace"));
+    }
+
+    if format == OutputFormat::Json {
+        return output::line(export.json);
+    }
+    // YAML has its own escapes, and `output::line` would change the values.
+    Ok(std::io::stdout().write_all(export.text.as_bytes())?)
 }
 
 /// Deletes a namespace and reports what it contained. As with `queue delete`, an unknown name is an error.

@@ -44,6 +44,8 @@ pub const EXAMPLES: &[Example] = &[
     ("Start a local three-node cluster", "dwell dev"),
     ("Explore the web console with sample data", "dwell dev --demo"),
     ("Start a single node with TLS and authentication", "dwell dev --nodes 1 --tls --users"),
+    ("Show what a file would change", "dwell apply shop.yaml --prune --dry-run"),
+    ("Apply a file, and delete what has been removed from it", "dwell apply shop.yaml --prune"),
     ("Create a queue", "dwell queue declare orders"),
     (
         "Retry with exponential backoff",
@@ -156,6 +158,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Start deliveries in a restored namespace", "dwell namespace resume shop"),
     ("Change a quota", "dwell namespace update shop --queues-max 500"),
     ("Restore a namespace under a new name", "dwell namespace restore shop-copy --from ./backup --source shop"),
+    ("Print a namespace's objects as a file for `dwell apply`", "dwell namespace export shop"),
     ("Delete a namespace and everything in it", "dwell namespace delete shop"),
     ("Run a single node", "dwell server"),
     ("Run a node with a configuration file", "dwell server --config dwell.toml"),

@@ -9,7 +9,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Publish and consume", &["publish", "consume", "schedule", "outbox"]),
     ("Find and inspect messages", &["list", "get", "errors", "timeline"]),
     ("Change messages", &["recall", "reschedule", "retry", "move", "expire"]),
-    ("Configure", &["queue", "exchange", "policy", "namespace", "user"]),
+    ("Configure", &["apply", "queue", "exchange", "policy", "namespace", "user"]),
     ("Run a cluster", &["dev", "server", "status", "cluster"]),
     ("Copy data", &["backup", "export", "import"]),
 ];

@@ -200,6 +200,12 @@ impl ScheduleDefinition {
     }
 }
 
+impl From<v1::ScheduleDefinition> for ScheduleDefinition {
+    fn from(proto: v1::ScheduleDefinition) -> ScheduleDefinition {
+        ScheduleDefinition { proto, paused: false, misuse: None }
+    }
+}
+
 impl Client {
     /// Creates a schedule, or does nothing if it already exists with the same definition. Returns the server's
     /// interpretation of the definition, any warnings, and the next three due times.

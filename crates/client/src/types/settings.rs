@@ -215,6 +215,13 @@ impl QueueSettings {
     }
 }
 
+/// Converts a complete set of values. An update with the result replaces every setting.
+impl From<v1::QueueSettings> for QueueSettings {
+    fn from(values: v1::QueueSettings) -> QueueSettings {
+        QueueSettings { values, fields: dwell_proto::settings::FIELDS.to_vec(), ..QueueSettings::default() }
+    }
+}
+
 /// A token bucket that allows at most `count + burst - 1` deliveries in any window of one interval.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RateLimit(v1::RateLimit);

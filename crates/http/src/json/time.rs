@@ -54,6 +54,7 @@ impl Duration {
         (milliseconds != 0).then_some(Duration(milliseconds))
     }
 
+    /// Returns the number of milliseconds.
     pub fn ms(self) -> i64 {
         self.0
     }

@@ -120,7 +120,7 @@ pub struct QueueSettings {
 
 impl QueueSettings {
     /// The settings that cannot change, because existing leases or the order of stored messages depend on them.
-    pub(crate) const IMMUTABLE: [&str; 2] = ["priority_max", "single_active_consumer"];
+    pub const IMMUTABLE: [&str; 2] = ["priority_max", "single_active_consumer"];
 
     /// Checks the rules that involve several settings. They apply to a declaration and to the result of every update.
     ///
@@ -415,7 +415,7 @@ macro_rules! settings_by_name {
     ($($field:ident: $format:expr,)*) => {
         impl QueueSettings {
             /// Returns the names of the settings that differ, except `amqp`.
-            pub(crate) fn differences(&self, other: &QueueSettings) -> Vec<&'static str> {
+            pub fn differences(&self, other: &QueueSettings) -> Vec<&'static str> {
                 // This pattern does not compile if a setting is missing from the list.
                 let QueueSettings { $($field,)* amqp: _ } = self;
                 [$((*$field != other.$field).then_some(stringify!($field))),*].into_iter().flatten().collect()

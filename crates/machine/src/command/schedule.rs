@@ -205,7 +205,7 @@ pub enum ScheduleControl {
 impl ScheduleDefinition {
     /// Returns whether two definitions are equivalent. Cron expressions are considered equal if they match the same
     /// times.
-    pub(crate) fn is_equivalent(&self, other: &ScheduleDefinition) -> bool {
+    pub fn is_equivalent(&self, other: &ScheduleDefinition) -> bool {
         let recurrence = other.recurrence.clone();
         self.recurrence.is_equivalent(&recurrence) && ScheduleDefinition { recurrence, ..self.clone() } == *other
     }
