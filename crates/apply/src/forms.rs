@@ -26,7 +26,7 @@ macro_rules! choice {
                 }
             }
 
-            fn to_proto(value: Option<$name>) -> v1::$name {
+            fn proto_of(value: Option<$name>) -> v1::$name {
                 match value {
                     None => v1::$name::Unspecified,
                     $(Some($name::$variant) => v1::$name::$variant),+
@@ -79,13 +79,13 @@ impl Exchange {
     }
 
     pub fn into_settings(self) -> ExchangeSettings {
-        ExchangeSettings::new(ExchangeKind::to_proto(Some(self.kind)))
+        ExchangeSettings::new(ExchangeKind::proto_of(Some(self.kind)))
             .alternate(self.alternate.unwrap_or_default())
             .auto_delete(self.auto_delete.unwrap_or_default())
             .internal(self.internal.unwrap_or_default())
             .routes_when_due(self.routes_when_due.unwrap_or_default())
             .hash_header(self.hash_header.unwrap_or_default())
-            .hash_property(HashProperty::to_proto(self.hash_property))
+            .hash_property(HashProperty::proto_of(self.hash_property))
     }
 }
 
@@ -141,7 +141,7 @@ impl Binding {
             routing_key: self.routing_key.unwrap_or_default(),
             headers: self.headers.unwrap_or_default(),
             match_any: self.match_any.unwrap_or_default(),
-            header_types: types.map(|(name, kind)| (name, HeaderType::to_proto(Some(kind)))).collect(),
+            header_types: types.map(|(name, kind)| (name, HeaderType::proto_of(Some(kind)))).collect(),
             declared_with: String::new(),
         })
     }
@@ -209,10 +209,10 @@ impl Policy {
             idle_ttl_ms: self.idle_ttl.map(Duration::ms),
             messages_max: self.messages_max,
             ready_bytes_max: self.ready_bytes_max,
-            overflow: AmqpOverflow::to_proto(self.overflow).into(),
+            overflow: AmqpOverflow::proto_of(self.overflow).into(),
             dead_letter_exchange: self.dead_letter_exchange,
             dead_letter_routing_key: self.dead_letter_routing_key,
-            dead_letter_strategy: DeadLetterStrategy::to_proto(self.dead_letter_strategy).into(),
+            dead_letter_strategy: DeadLetterStrategy::proto_of(self.dead_letter_strategy).into(),
             delivery_limit: self.delivery_limit,
             default_delivery_limit: self.default_delivery_limit,
             work_timeout_ms: self.work_timeout.map(Duration::ms),
@@ -222,7 +222,7 @@ impl Policy {
             name,
             pattern: self.pattern,
             priority: self.priority.unwrap_or_default(),
-            apply_to: PolicyTarget::to_proto(self.apply_to).into(),
+            apply_to: PolicyTarget::proto_of(self.apply_to).into(),
             settings: Some(settings),
             operator,
         }
@@ -262,11 +262,11 @@ impl Amqp {
 
     pub fn add_to(self, settings: QueueSettings) -> QueueSettings {
         let amqp = v1::AmqpSettings {
-            queue_type: QueueType::to_proto(self.queue_type).into(),
+            queue_type: QueueType::proto_of(self.queue_type).into(),
             ignores_priority: self.ignores_priority.unwrap_or_default(),
             zero_ttl: self.zero_ttl.unwrap_or_default(),
             zero_length: self.zero_length.unwrap_or_default(),
-            overflow: AmqpOverflow::to_proto(self.overflow).into(),
+            overflow: AmqpOverflow::proto_of(self.overflow).into(),
             unlimited_deliveries: self.unlimited_deliveries.unwrap_or_default(),
         };
         settings.amqp(amqp).declared_with(self.declared_with.unwrap_or_default())

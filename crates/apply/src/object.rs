@@ -56,7 +56,8 @@ impl Object {
         })
     }
 
-    /// Performs `action`, and returns the server's warnings. An object that has versions gets `version`.
+    /// Performs `action`. An object that has versions gets `version`. Returns the server's warnings, except for those
+    /// about the routes of new objects, which may be declared next.
     ///
     /// # Errors
     /// Fails if the request fails, or has no effect because the object has a higher version.
@@ -64,14 +65,14 @@ impl Object {
         match self {
             _ if *action == Action::Keep => Ok(Vec::new()),
             Object::Policy(policy) => client.set_policy(Policy::clone(policy)).await.map(|()| Vec::new()),
-            // The warnings about exchanges and bindings concern bindings that may be declared next.
             Object::Exchange(name, settings) => {
                 client.declare_exchange(name, settings.clone()).await.map(|_| Vec::new())
             }
             Object::Binding(binding) => client.bind(binding.clone()).await.map(|_| Vec::new()),
             Object::Queue(name, settings) => {
                 let declared = client.declare_queue(name, versioned(settings, action, version)).await?;
-                self.unless_superseded(declared.superseded, ErrorReason::QueueConflict, declared.warnings)
+                let warnings = if declared.created { Vec::new() } else { declared.warnings };
+                self.unless_superseded(declared.superseded, ErrorReason::QueueConflict, warnings)
             }
             Object::Schedule { name, definition, paused } => {
                 let definition = ScheduleDefinition::from(v1::ScheduleDefinition::clone(definition));

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::file::File;
 use crate::id::ObjectId;
-use crate::object::{Action, is_rejection};
+use crate::object::{Action, Object, is_rejection};
 use crate::plan::{Change, Outcome, Plan, Step};
 use crate::state::NamespaceState;
 use crate::summary;
@@ -106,7 +106,21 @@ impl Run<'_> {
             }
             plan.skip_unsafe_deletions();
         }
+
+        plan.warnings.extend(self.warnings_of_new_queues(&plan.steps).await?);
         self.declare_file(true).await
+    }
+
+    /// Returns the problems that remain now that the routes for dead letters have been declared too.
+    async fn warnings_of_new_queues(&self, steps: &[Step]) -> Result<Vec<String>, Error> {
+        let mut warnings = Vec::new();
+        for step in steps.iter().filter(|step| step.outcome == Outcome::Done) {
+            if let Change::Declare(Object::Queue(name, _), Action::Create) = &step.change {
+                let problems = self.client.find_queue(name).await?.map(|queue| queue.warnings).unwrap_or_default();
+                warnings.extend(problems.into_iter().map(|problem| format!("{}: {problem}", step.id)));
+            }
+        }
+        Ok(warnings)
     }
 
     async fn perform(&self, step: &mut Step, warnings: &mut Vec<String>) -> Result<(), Error> {

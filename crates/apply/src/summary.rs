@@ -56,7 +56,7 @@ fn describe(step: &Step, [created, updated, deleted]: [&'static str; 3]) -> Opti
         (_, Change::Declare(_, Action::Create)) => (created, Vec::new()),
         (_, Change::Declare(_, Action::Update(changes))) => (updated, changes.clone()),
         (_, Change::Delete) => (deleted, Vec::new()),
-        (_, Change::Forget) => ("released", vec!["it no longer exists, or another file declares it".to_owned()]),
+        (_, Change::Forget) => ("ignored", vec!["it has left the file, and is gone or is in another file".to_owned()]),
         (_, Change::Leave) => ("kept", vec!["it is no longer in the file; pass --prune to delete it".to_owned()]),
     })
 }
