@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod amqp;
+mod apply;
 mod command_line;
 mod configuration;
 mod consumer_leases;
