@@ -138,6 +138,23 @@ backup:
   tlsSecret: ""
   passwordSecret: ""
 
+# Run `dwell apply` in a Job whenever the file changes. See docs/guides/apply.md.
+apply:
+  # The text of the file, as from `--set-file apply.file=shop.yaml`.
+  file: ""
+  # Delete the objects that the file declared earlier and no longer has.
+  prune: false
+  # A Secret whose entries become environment variables, for the file's `{env: NAME}`.
+  envSecret: ""
+  # The Dwell namespace, which must exist.
+  namespace: default
+  # If the chart generates the certificates, it issues one for this user. For the namespace `default`, it also creates
+  # the user, who can configure, write and read everything there. Policies need an administrator instead.
+  user: dwell-apply
+  # Otherwise, add the user, and name a Secret with its tls.crt, tls.key and ca.crt, or one with its `password`.
+  tlsSecret: ""
+  passwordSecret: ""
+
 # The credentials of `helm test`, as for `backup`. The user can use only the queues dwell-test-*.
 test:
   user: dwell-test

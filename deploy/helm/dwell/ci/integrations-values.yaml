@@ -1,4 +1,4 @@
-# HTTP push to one domain through a proxy, and two monitored outbox relays.
+# HTTP push to one domain through a proxy, two monitored outbox relays, and a file to apply.
 push:
   allow: ["*.example.com"]
   proxy:
@@ -12,6 +12,15 @@ outbox:
     name: shop-database
   databaseCaSecret: shop-database-ca
   databaseTlsSecret: shop-database-client
+apply:
+  prune: true
+  envSecret: shop-hooks
+  file: |
+    name: shop
+    version: 1
+    queues:
+      hooks:
+        push: {url: "https://shop.example.com/hooks", secret: {env: HOOKS_SECRET}}
 networkPolicy:
   monitoring:
     - podSelector: {}

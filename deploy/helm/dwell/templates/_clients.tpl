@@ -1,6 +1,6 @@
 {{/*
-The credentials of the chart's own clients: the backup Job, the test pod and the outbox relay. None of them gets the
-nodes' key. Unless noted, a template takes `list $ SECTION`, where SECTION names values with `user`, `tlsSecret` and
+The credentials of the chart's own clients: the backup and apply Jobs, the test pod and the outbox relay. None of them
+gets the nodes' key. Unless noted, a template takes `list $ SECTION`, where SECTION names values with `user`, `tlsSecret` and
 `passwordSecret`.
 */}}
 
@@ -89,6 +89,10 @@ the chart cannot issue client certificates; set {{ $section }}.tlsSecret or {{ $
 {{- if and .Values.backup.url (include "dwell.makesClientCertificate" (list . "backup")) -}}
 {{- $users = append $users (dict "name" .Values.backup.user "backup" true) -}}
 {{- end -}}
+{{- $isInDefault := eq .Values.apply.namespace "default" -}}
+{{- if and .Values.apply.file $isInDefault (include "dwell.makesClientCertificate" (list . "apply")) -}}
+{{- $users = append $users (dict "name" .Values.apply.user "configure" ".*" "write" ".*" "read" ".*") -}}
+{{- end -}}
 {{- toJson $users -}}
 {{- end -}}
 
@@ -97,6 +101,9 @@ the chart cannot issue client certificates; set {{ $section }}.tlsSecret or {{ $
 {{- $users := .Values.tls.clientUsers | default list -}}
 {{- if and .Values.outbox.enabled (include "dwell.makesClientCertificate" (list . "outbox")) -}}
 {{- $users = append $users .Values.outbox.user -}}
+{{- end -}}
+{{- if and .Values.apply.file (include "dwell.makesClientCertificate" (list . "apply")) -}}
+{{- $users = append $users .Values.apply.user -}}
 {{- end -}}
 {{- range include "dwell.jobUsers" . | fromJsonArray -}}
 {{- $users = append $users .name -}}
