@@ -27,6 +27,7 @@ use crate::types::message::{PublishMessage, milliseconds, since_epoch_ms};
 pub struct ScheduleDefinition {
     proto: v1::ScheduleDefinition,
     paused: bool,
+    version: u32,
     /// The error to report because an option was set that does not apply to the recurrence.
     misuse: Option<&'static str>,
 }
@@ -190,9 +191,16 @@ impl ScheduleDefinition {
         self
     }
 
+    /// Sets the version of the declaration, which defaults to 0. A higher version than the schedule's updates it, and a
+    /// lower one has no effect.
+    pub fn version(mut self, version: u32) -> ScheduleDefinition {
+        self.version = version;
+        self
+    }
+
     fn new(recurrence: Recurrence) -> ScheduleDefinition {
         let proto = v1::ScheduleDefinition { recurrence: Some(recurrence), ..Default::default() };
-        ScheduleDefinition { proto, paused: false, misuse: None }
+        ScheduleDefinition { proto, paused: false, version: 0, misuse: None }
     }
 
     fn into_proto(self) -> Result<v1::ScheduleDefinition, Error> {
@@ -202,7 +210,7 @@ impl ScheduleDefinition {
 
 impl From<v1::ScheduleDefinition> for ScheduleDefinition {
     fn from(proto: v1::ScheduleDefinition) -> ScheduleDefinition {
-        ScheduleDefinition { proto, paused: false, misuse: None }
+        ScheduleDefinition { proto, paused: false, version: 0, misuse: None }
     }
 }
 
@@ -239,9 +247,9 @@ impl Client {
         replace: bool,
     ) -> Result<v1::DeclareScheduleResponse, Error> {
         let paused = definition.paused;
+        let version = definition.version;
         let definition = Some(definition.into_proto()?);
-        let message =
-            v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None, paused, version: 0 };
+        let message = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None, paused, version };
         self.core.call(Policy::DECLARE, message).await.result
     }
 

@@ -25,6 +25,11 @@ proto_enum! {
     Overlap
 }
 
+proto_enum! {
+    /// The policy for a due time at which the calendar is closed. Defaults to `skip`.
+    WhenClosed
+}
+
 /// A message and when to publish it. Set one of `cron`, `every`, `every_days`, `every_months` and `dates`.
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -60,6 +65,9 @@ pub struct ScheduleDefinition {
     /// The number of firings after which the schedule finishes.
     firings_max: Option<u32>,
     overlap: Option<Overlap>,
+    /// The calendar that skips or moves due times.
+    calendar: Option<String>,
+    when_closed: Option<WhenClosed>,
     /// The message, with a `queue` or an `exchange`. At most 64 KiB. A preview needs no message.
     message: Option<NewMessage>,
     /// Opaque message options that another protocol set, such as header types. Send the value back in an update.
@@ -151,6 +159,8 @@ impl TryFrom<ScheduleDefinition> for v1::ScheduleDefinition {
             misfires_max: json.misfires_max.unwrap_or_default(),
             firings_max: json.firings_max.unwrap_or_default(),
             overlap: json.overlap.map_or(0, Overlap::to_proto),
+            calendar: json.calendar.unwrap_or_default(),
+            when_closed: json.when_closed.map_or(0, WhenClosed::to_proto),
             message: message.map(|it| protocol_data::restore(it, json.protocol_data)).transpose()?,
         })
     }
@@ -167,6 +177,8 @@ impl From<v1::ScheduleDefinition> for ScheduleDefinition {
             misfires_max: present(proto.misfires_max),
             firings_max: present(proto.firings_max),
             overlap: Overlap::from_proto(proto.overlap),
+            calendar: present(proto.calendar),
+            when_closed: WhenClosed::from_proto(proto.when_closed),
             protocol_data: proto.message.as_ref().and_then(protocol_data::extract),
             message: proto.message.map(Into::into),
             ..proto.recurrence.map(Self::with_recurrence).unwrap_or_default()
