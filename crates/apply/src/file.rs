@@ -12,7 +12,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-use crate::forms::{Amqp, Binding, Exchange, Policy};
+use crate::forms::{Amqp, Binding, Calendar, Exchange, Policy};
 use crate::json::parse;
 use crate::object::Object;
 use crate::secrets::{self, Reader, Secret};
@@ -25,6 +25,10 @@ pub struct Document {
     pub name: String,
     /// The version of this file. Increase it with every change. A lower version than the last applied one has no effect.
     pub version: u32,
+    /// The calendars, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, Calendar>)]
+    pub calendars: BTreeMap<String, Value>,
     /// The policies, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, Policy>)]
@@ -79,7 +83,7 @@ impl File {
         let digest = hex::encode(Sha256::digest(value.to_string()));
         let document: Document = parse(value)?;
 
-        let mut objects = Vec::new();
+        let mut objects = section("calendars", document.calendars, calendar)?;
         objects.extend(section("policies", document.policies, |name, value| policy(name, value, false))?);
         objects
             .extend(section("operator_policies", document.operator_policies, |name, value| policy(name, value, true))?);
@@ -105,6 +109,10 @@ fn section(
         convert(name, value).context(path)
     };
     entries.into_iter().map(convert).collect()
+}
+
+fn calendar(name: String, value: Value) -> Result<Object> {
+    Ok(Object::Calendar(name, parse::<Calendar>(value)?.into_definition()))
 }
 
 fn policy(name: String, value: Value, operator: bool) -> Result<Object> {

@@ -14,6 +14,7 @@ macro_rules! choice {
     ($name:ident { $($variant:ident),+ $(,)? }) => {
         #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
         #[serde(rename_all = "snake_case")]
+        #[allow(clippy::enum_variant_names, reason = "the names are those of the proto")]
         pub enum $name {
             $($variant),+
         }
@@ -42,9 +43,102 @@ dwell_proto::with_variants!(HashProperty, choice);
 dwell_proto::with_variants!(HeaderType, choice);
 dwell_proto::with_variants!(PolicyTarget, choice);
 dwell_proto::with_variants!(QueueType, choice);
+dwell_proto::with_variants!(Weekday, choice);
 
 fn present<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
+}
+
+/// Opening hours, holidays and working days.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Calendar {
+    /// The IANA time zone. Defaults to UTC.
+    time_zone: Option<String>,
+    /// The periods of a normal week.
+    weekly: Vec<WeeklyPeriod>,
+    /// The dates that have other hours: holidays, half days and extra working days.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dates: Vec<DateEntry>,
+    /// The last year for which `dates` is complete. The calendar warns before that year ends.
+    last_year_covered: Option<u32>,
+}
+
+/// A period that starts on the same days of every week.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WeeklyPeriod {
+    days: Vec<Weekday>,
+    /// The opening time, as `HH:MM`.
+    start: String,
+    /// The closing time, up to `24:00`. If it is before `start`, the period ends on the next day.
+    end: String,
+}
+
+/// The hours of one date, which replace the weekly hours.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DateEntry {
+    /// The date, as `YYYY-MM-DD`.
+    date: String,
+    /// The open periods. If there are none, the calendar is closed all day.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    periods: Vec<DatePeriod>,
+    /// A label, such as the name of the holiday.
+    name: Option<String>,
+}
+
+/// A period within one date.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DatePeriod {
+    /// The opening time, as `HH:MM`.
+    start: String,
+    /// The closing time, up to `24:00`.
+    end: String,
+}
+
+impl Calendar {
+    pub fn of(definition: v1::CalendarDefinition) -> Calendar {
+        let day = |day: i32| Weekday::of(v1::Weekday::try_from(day).ok()?);
+        let weekly = |v1::WeeklyPeriod { days, start, end }| WeeklyPeriod {
+            days: days.into_iter().filter_map(day).collect(),
+            start,
+            end,
+        };
+        let period = |v1::DatePeriod { start, end }| DatePeriod { start, end };
+        let entry = |v1::DateEntry { date, periods, name }| DateEntry {
+            date,
+            periods: periods.into_iter().map(period).collect(),
+            name: present(name),
+        };
+        Calendar {
+            time_zone: present(definition.time_zone).filter(|time_zone| time_zone != "UTC"),
+            weekly: definition.weekly.into_iter().map(weekly).collect(),
+            dates: definition.dates.into_iter().map(entry).collect(),
+            last_year_covered: present(definition.last_year_covered),
+        }
+    }
+
+    pub fn into_definition(self) -> v1::CalendarDefinition {
+        let weekly = |WeeklyPeriod { days, start, end }| v1::WeeklyPeriod {
+            days: days.into_iter().map(|day| i32::from(Weekday::proto_of(Some(day)))).collect(),
+            start,
+            end,
+        };
+        let period = |DatePeriod { start, end }| v1::DatePeriod { start, end };
+        let entry = |DateEntry { date, periods, name }| v1::DateEntry {
+            date,
+            periods: periods.into_iter().map(period).collect(),
+            name: name.unwrap_or_default(),
+        };
+        v1::CalendarDefinition {
+            time_zone: self.time_zone.unwrap_or_default(),
+            weekly: self.weekly.into_iter().map(weekly).collect(),
+            dates: self.dates.into_iter().map(entry).collect(),
+            last_year_covered: self.last_year_covered.unwrap_or_default(),
+        }
+    }
 }
 
 /// An exchange. It cannot be changed once it exists.

@@ -50,7 +50,8 @@ pub fn field_differences(name: &str, current: &Value, wanted: &Value) -> Vec<Str
     }
 
     // A list can be long, so only the entries that come and go are shown.
-    if let (Some(current), Some(wanted)) = (current.as_array(), wanted.as_array()) {
+    if current.is_array() || wanted.is_array() {
+        let [current, wanted] = [current, wanted].map(|list| list.as_array().map(Vec::as_slice).unwrap_or_default());
         let removed = current.iter().filter(|item| !wanted.contains(item));
         let added = wanted.iter().filter(|item| !current.contains(item));
         let removed = removed.map(|item| format!("{name}: without {}", text(item)));

@@ -11,6 +11,8 @@ use crate::id::ObjectId;
 /// An object in a namespace, with its definition.
 #[derive(Debug, Clone)]
 pub enum Object {
+    /// A calendar with its name.
+    Calendar(String, v1::CalendarDefinition),
     /// A policy or an operator policy.
     Policy(Box<Policy>),
     /// An exchange with its name.
@@ -47,6 +49,7 @@ impl Object {
     /// Returns the kind and the name of the object.
     pub fn id(&self) -> ObjectId {
         ObjectId(match self {
+            Object::Calendar(name, _) => Id::Calendar(name.clone()),
             Object::Policy(policy) if policy.operator => Id::OperatorPolicy(policy.name.clone()),
             Object::Policy(policy) => Id::Policy(policy.name.clone()),
             Object::Exchange(name, _) => Id::Exchange(name.clone()),
@@ -64,6 +67,10 @@ impl Object {
     pub async fn declare(&self, client: &Client, action: &Action, version: u32) -> Result<Vec<String>, Error> {
         match self {
             _ if *action == Action::Keep => Ok(Vec::new()),
+            Object::Calendar(name, definition) => {
+                let declared = client.declare_calendar(name, definition.clone(), version).await?;
+                self.unless_superseded(declared.superseded, ErrorReason::CalendarConflict, declared.warnings)
+            }
             Object::Policy(policy) => client.set_policy(Policy::clone(policy)).await.map(|()| Vec::new()),
             Object::Exchange(name, settings) => {
                 client.declare_exchange(name, settings.clone()).await.map(|_| Vec::new())

@@ -2,6 +2,7 @@
 //!
 //! The user's permissions and the namespace's quotas are left to the server, which enforces them in a real run.
 
+mod calendar;
 mod queue;
 mod schedule;
 
@@ -45,6 +46,7 @@ impl Planner {
     /// Fails if the object is invalid, or differs from the existing one and cannot replace it.
     pub fn decide(&mut self, object: &Object) -> Result<Action> {
         match object {
+            Object::Calendar(name, definition) => self.calendar(name, definition),
             Object::Policy(policy) => self.policy(policy),
             Object::Exchange(name, settings) => self.exchange(name, settings),
             Object::Queue(name, settings) => self.queue(name, settings.values()),
@@ -69,6 +71,13 @@ impl Planner {
             return Ok(Action::Verify);
         }
         self.update(current, vec![format!("{values}: cannot be compared")])
+    }
+
+    /// Checks the calendar of a queue or a schedule. An empty name means none.
+    fn check_calendar(&self, name: &str) -> Result<()> {
+        let exists = name.is_empty() || self.state.calendars.contains_key(name);
+        ensure!(exists, "calendar {name} is not in the namespace, and the file does not create it");
+        Ok(())
     }
 
     fn policy(&mut self, policy: &Policy) -> Result<Action> {

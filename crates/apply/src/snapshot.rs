@@ -13,7 +13,7 @@ use dwell_server::precheck;
 use serde_json::{Value, json};
 
 use crate::file::{Document, File};
-use crate::forms::{Amqp, Binding, Exchange, Policy};
+use crate::forms::{Amqp, Binding, Calendar, Exchange, Policy};
 use crate::json::tidy;
 use crate::plan::Plan;
 use crate::secrets::{self, Secret};
@@ -44,7 +44,8 @@ pub fn write(state: NamespaceState, name: &str, applied_version: u32, now: Syste
     // With this version, an edited copy of the file can update every object.
     let queues = state.queues.values().map(|queue| queue.version);
     let schedules = state.schedules.values().map(|schedule| schedule.version);
-    let version = queues.chain(schedules).fold(applied_version, u32::max).saturating_add(1);
+    let calendars = state.calendars.values().map(|calendar| calendar.version);
+    let version = queues.chain(schedules).chain(calendars).fold(applied_version, u32::max).saturating_add(1);
 
     let document = Document { name: name.to_owned(), version, ..document_of(&state)? };
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
@@ -58,6 +59,9 @@ pub fn write(state: NamespaceState, name: &str, applied_version: u32, now: Syste
 
 fn document_of(state: &NamespaceState) -> Result<Document> {
     let mut document = Document::default();
+    for (name, calendar) in &state.calendars {
+        document.calendars.insert(name.clone(), tidy(Calendar::of(calendar.definition.clone().unwrap_or_default())));
+    }
     for policy in &state.policies.policies {
         let section = if policy.operator { &mut document.operator_policies } else { &mut document.policies };
         section.insert(policy.name.clone(), tidy(Policy::of(policy)));

@@ -22,6 +22,7 @@ pub struct NamespaceState {
     /// The bindings, by source exchange and routing key.
     bindings: BTreeMap<(String, String), Vec<Binding>>,
     pub(crate) schedules: BTreeMap<String, Schedule>,
+    pub(crate) calendars: BTreeMap<String, v1::Calendar>,
 }
 
 impl NamespaceState {
@@ -43,6 +44,7 @@ impl NamespaceState {
     /// Reads everything that a file can declare in the client's namespace, which must exist.
     pub(crate) async fn read_all(client: &Client) -> Result<NamespaceState, Error> {
         let mut state = NamespaceState::read_topology(client).await?;
+        state.calendars = client.list_calendars("").await?.into_iter().map(|it| (it.name.clone(), it)).collect();
         state.schedules = client.list_schedules("").await?.into_iter().map(|it| (it.name.clone(), it)).collect();
         Ok(state)
     }

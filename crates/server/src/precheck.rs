@@ -97,6 +97,21 @@ fn stored_schedule(given: &v1::ScheduleDefinition, now_ms: u64, anchor_ms: u64) 
     Ok(validate::declare_schedule(request, &limits, &TimeZoneDatabase::bundled(), now_ms, anchor_ms)?.definition)
 }
 
+/// Validates a calendar declaration, with the time zones of this build.
+pub fn calendar(name: &str, definition: &v1::CalendarDefinition) -> Result<(), Invalid> {
+    validate::name("calendar", name)?;
+    validate::compiled_calendar(definition.clone(), &TimeZoneDatabase::bundled()).map(drop)
+}
+
+/// Returns whether two calendar definitions are valid, and differ only in their order and defaults.
+pub fn is_same_calendar(existing: &v1::CalendarDefinition, requested: &v1::CalendarDefinition) -> bool {
+    let zones = TimeZoneDatabase::bundled();
+    match [existing, requested].map(|definition| validate::compiled_calendar(definition.clone(), &zones)) {
+        [Ok((existing, _)), Ok((requested, _))] => existing == requested,
+        _ => false,
+    }
+}
+
 /// Validates an object for the record of a file.
 pub fn file_object(object: &v1::FileObject) -> Result<(), Invalid> {
     validate::file_object(object).map(drop)

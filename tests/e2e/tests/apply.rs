@@ -11,12 +11,14 @@ use tempfile::TempDir;
 use crate::command_line::Shell;
 
 const SHOP: &str = r#"
+calendars:
+  office: {time_zone: Europe/Berlin, weekly: [{days: [friday, monday], start: "09:00", end: "17:00"}]}
 policies:
   retry: {pattern: ^wait, message_ttl: 30s}
 exchanges:
   later: {kind: direct, routes_when_due: true}
 queues:
-  jobs: {attempts_max: 3, backoff: {kind: exponential, base: 1s}}
+  jobs: {attempts_max: 3, calendar: office, backoff: {kind: exponential, base: 1s}}
   legacy: {amqp: {queue_type: quorum}}
 bindings:
   - {exchange: later, queue: jobs, routing_key: job}

@@ -228,6 +228,39 @@ fn nothing_is_pruned_if_a_declaration_is_refused() {
     assert_eq!(changes[1], "queue old: Skipped");
 }
 
+const OFFICE: &str = r#"
+schedules:
+  payroll: {cron: 0 18 L * *, calendar: office, when_closed: previous_day, message: {queue: calls}}
+queues:
+  calls: {calendar: office}
+calendars:
+  office:
+    weekly: [{days: [monday, friday], start: "09:00", end: "17:00"}]
+    dates: [{date: 2027-12-24}]
+"#;
+
+#[test]
+fn a_calendar_is_declared_before_its_users_and_pruned_after_them() {
+    let created = ["calendar office: Create", "queue calls: Create", "schedule payroll: Create"];
+    assert_eq!(Namespace::with("").changes(2, OFFICE, false), created);
+    let deleted = ["schedule payroll: Delete", "queue calls: Delete", "calendar office: Delete"];
+    assert_eq!(Namespace::with(OFFICE).changes(2, "", true), deleted);
+
+    let missing = Namespace::with("").changes(2, "queues: {calls: {calendar: office}}", false);
+    assert!(missing[0].contains("calendar office is not in the namespace"), "{missing:?}");
+}
+
+#[test]
+fn a_calendar_is_compared_regardless_of_order_and_survives_an_export() {
+    let namespace = Namespace::with(OFFICE);
+    assert_eq!(namespace.changes(2, &OFFICE.replace("monday, friday", "friday, monday"), true), [""; 0]);
+    let extended = OFFICE.replace("[{date:", "[{date: 2027-12-31}, {date:");
+    assert_eq!(namespace.changes(2, &extended, true), [r#"calendar office: dates: with {"date":"2027-12-31"}"#]);
+
+    let text = snapshot::write(namespace.state.clone(), "shop", 0, now()).unwrap().text;
+    assert_eq!(namespace.changes(2, text.strip_prefix("name: shop\nversion: 2\n").unwrap(), true), [""; 0]);
+}
+
 #[test]
 fn an_exported_file_changes_nothing_and_recreates_everything() {
     let namespace = Namespace::with(SHOP);

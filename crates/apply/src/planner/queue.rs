@@ -13,6 +13,7 @@ use crate::state::own_settings;
 impl Planner {
     pub(super) fn queue(&mut self, name: &str, wanted: &v1::QueueSettings) -> Result<Action> {
         precheck::queue(name, wanted)?;
+        self.check_calendar(&wanted.calendar)?;
         let existing = self.state.queues.get(name);
         check_secrets(existing, wanted)?;
 

@@ -13,6 +13,7 @@ use crate::object::Action;
 impl Planner {
     pub(super) fn schedule(&mut self, name: &str, wanted: &v1::ScheduleDefinition, paused: bool) -> Result<Action> {
         precheck::schedule(name, wanted, self.now_ms)?;
+        self.check_calendar(&wanted.calendar)?;
         let Some(existing) = self.state.schedules.get(name) else { return Ok(Action::Create) };
         if existing.paused != paused {
             let (state, command) = if paused { ("running", "pause") } else { ("paused", "resume") };

@@ -82,7 +82,8 @@ fn file_of(machine: &Machine, name: &str) -> Option<v1::File> {
 fn is_visible(recorded: &v1::RecordedObject, meets: &dyn Fn(&Requirement<'_>) -> bool) -> bool {
     let may_list = |name: &str| meets(&Requirement::List(name));
     match recorded.object.as_ref().and_then(|object| object.id.as_ref()) {
-        Some(Id::Queue(name) | Id::Exchange(name) | Id::Schedule(name) | Id::Calendar(name)) => may_list(name),
+        Some(Id::Queue(name) | Id::Exchange(name) | Id::Schedule(name)) => may_list(name),
+        Some(Id::Calendar(_)) => true,
         Some(Id::Binding(binding)) => match &binding.destination {
             Some(Destination::Queue(name) | Destination::ToExchange(name)) => {
                 may_list(&binding.exchange) && may_list(name)

@@ -1,0 +1,29 @@
+//! Planning a calendar.
+
+use anyhow::Result;
+use dwell_proto::v1;
+use dwell_server::precheck;
+
+use super::Planner;
+use crate::forms::Calendar;
+use crate::json::{differences, tidy};
+use crate::object::Action;
+
+impl Planner {
+    pub(super) fn calendar(&mut self, name: &str, wanted: &v1::CalendarDefinition) -> Result<Action> {
+        precheck::calendar(name, wanted)?;
+        let Some(existing) = self.state.calendars.get(name) else {
+            let calendar =
+                v1::Calendar { name: name.to_owned(), definition: Some(wanted.clone()), ..Default::default() };
+            self.state.calendars.insert(name.to_owned(), calendar);
+            return Ok(Action::Create);
+        };
+
+        let current = existing.definition.clone().unwrap_or_default();
+        if precheck::is_same_calendar(&current, wanted) {
+            self.warnings.extend(existing.warnings.iter().map(|warning| format!("calendar {name}: {warning}")));
+            return Ok(Action::Keep);
+        }
+        self.update(existing.version, differences(&tidy(Calendar::of(current)), &tidy(Calendar::of(wanted.clone()))))
+    }
+}
