@@ -43,7 +43,7 @@ RESTRICTED_VOLUMES = {
     "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "persistentVolumeClaim", "projected", "secret",
 }
 # The components that connect to the servers as users.
-CLIENTS = ("backup", "outbox", "test")
+CLIENTS = ("apply", "backup", "outbox", "test")
 
 MANIFESTS_HEAD = """\
 # A three-node cluster without Helm, generated from the chart by `make -C deploy manifests`.

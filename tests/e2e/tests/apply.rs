@@ -69,7 +69,7 @@ async fn pruning_spares_other_queues_and_one_for_which_an_exchange_holds_a_messa
     shell.run_ok(&format!("apply {}", write(&directory, 1, SHOP).display())).await;
     client.declare_queue("other", QueueSettings::default()).await.unwrap();
     client
-        .publish_one(PublishMessage::to_exchange("later", "job", "held").delay(Duration::from_secs(3600)))
+        .publish_one(PublishMessage::new("job", "held").exchange("later").delay(Duration::from_secs(3600)))
         .await
         .unwrap();
 
