@@ -84,7 +84,11 @@ impl Object {
             Object::Schedule { name, definition, paused } => {
                 let definition = ScheduleDefinition::from(v1::ScheduleDefinition::clone(definition));
                 let definition = definition.version(version).paused(*paused && *action == Action::Create);
-                let declared = client.declare_schedule(name, definition).await?;
+                let declared = match client.declare_schedule(name, definition.clone()).await {
+                    // Two runs that declare an interval at once get different anchors. A repetition takes the stored one.
+                    Err(Error::AlreadyExists(_)) => client.declare_schedule(name, definition).await?,
+                    declared => declared?,
+                };
                 self.unless_superseded(declared.superseded, ErrorReason::ScheduleConflict, declared.warnings)
             }
         }
