@@ -13,10 +13,11 @@
 //! | `name_pattern` | regular expressions for permissions and policies |
 //! | `error_pattern` | the part of an error that does not vary between messages |
 //! | `cron` | the cron expression parser |
-//! | `command`, `record`, `reply` | the data in log entries, in rows, and in replies and effects |
-//! | `store` | the [`Store`] trait, tables, keys and values |
+//! | `command`, `record` | the data in log entries and in rows |
 //! | `time_zones` | the time zone database |
 //! | `calendar` | opening hours, working time and working days |
+//! | `refusal`, `effect`, `reply` | the results of commands |
+//! | `store` | the [`Store`] trait, tables, keys and values |
 //! | `recurrence` | due times of schedules |
 //! | `routing` | matching messages against an exchange's bindings |
 //! | `state` | components with private state: timers, leases, consumers, queues, schedules and so on |
@@ -32,12 +33,12 @@ mod error_pattern;
 mod cron;
 mod command;
 mod record;
+mod time_zones;
+mod calendar;
 mod refusal;
 mod effect;
 mod reply;
 mod store;
-mod time_zones;
-mod calendar;
 mod recurrence;
 mod routing;
 mod state;

@@ -1,5 +1,6 @@
 //! The reasons for which the state machine refuses a command.
 
+use crate::calendar::CalendarError;
 use crate::command::{InvalidCombination, Suspension, Unpushable, WorkKind};
 
 /// The reason that a command was refused.
@@ -143,6 +144,13 @@ pub enum Refusal {
     BadRecurrence { reason: String },
     #[error("calendar `{calendar}` does not exist")]
     CalendarNotFound { calendar: String },
+    #[error("calendar `{calendar}` cannot compute the due time: {problem}")]
+    NoDueTime { calendar: String, problem: CalendarError },
+    #[error(
+        "the message would expire before the due time that calendar `{calendar}` gives it (Unix time {due_at_ms} ms); \
+         set a later expiry, or a TTL, which starts at the due time"
+    )]
+    ExpiresBeforeDue { calendar: String, due_at_ms: u64 },
     #[error(
         "calendar `{calendar}` already exists with version {version} and a different `{field}`; to update it, declare \
          it with a higher version"

@@ -79,6 +79,9 @@ pub enum Reply {
     Published {
         /// The result for each message in the command.
         results: Vec<PublishResult>,
+        /// The due time of each message that has a calendar and was stored, and 0 for the others. Empty if no message
+        /// has a calendar.
+        due_times_ms: Vec<u64>,
         /// Whether the command was a retry. If so, the reply to the original command is returned again.
         duplicate: bool,
     },
@@ -130,6 +133,8 @@ pub enum Reply {
         outcomes: Vec<(u64, MutationOutcome)>,
         /// The holding queues of the messages with the outcome [`MutationOutcome::Held`].
         held: Vec<HeldMessages>,
+        /// The due time that the command's calendar resulted in, or 0 if it has none.
+        due_at_ms: u64,
         /// Whether more messages with this ID follow the last one in `outcomes`.
         has_more: bool,
         /// Whether the command was a retry. If so, this reply is a copy of the original reply.

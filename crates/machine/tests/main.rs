@@ -1,6 +1,7 @@
 //! Integration tests of the state machine. They form one executable, which is linked once.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod calendar_timing;
 mod calendars;
 mod catalog;
 mod console_sessions;

@@ -54,7 +54,7 @@ impl Node {
     fn publish(&mut self, producer: Option<ProducerSequence>) -> Result<(u64, bool), Refusal> {
         let messages = vec![PublishMessage { routing_key: QUEUE.into(), ..Default::default() }];
         match self.run(Command::Publish(Publish { messages, producer }).with_digest()) {
-            Reply::Published { results, duplicate } => {
+            Reply::Published { results, duplicate, .. } => {
                 let [PublishResult::Stored { sequence }] = results[..] else { panic!("{results:?}") };
                 Ok((sequence, duplicate))
             }

@@ -93,7 +93,7 @@ impl Inventory {
     /// Reschedules each message with a separate request.
     pub async fn reschedule(&self, outcome: &mut Outcome, messages: &[Seen]) -> anyhow::Result<()> {
         let time = NewTime::delay(RESCHEDULED_AFTER);
-        let reschedule = async |seen: &Seen| done(&self.client.reschedule(self.target(*seen), time).await?);
+        let reschedule = async |seen: &Seen| done(&self.client.reschedule(self.target(*seen), time.clone()).await?);
         let calls = Calls::make(messages, CONCURRENCY, reschedule).await?;
         outcome.set("reschedules_per_second", calls.per_second());
         calls.latency(outcome, "reschedule");

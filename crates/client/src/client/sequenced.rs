@@ -152,7 +152,7 @@ impl Client {
             }
             SequencedRequest::Reschedule(target, time) => {
                 let target = Some(target.clone().into_proto(&core.scope)?);
-                let time = Some(time.into_proto());
+                let time = Some(time.clone().into_proto());
                 let request = v1::RescheduleRequest { target, time, producer: producer() };
                 core.call(policy, request).await.result.map(mutated)
             }

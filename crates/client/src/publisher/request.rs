@@ -97,7 +97,10 @@ impl Request {
     /// Returns `true` if `error` applies to all publish calls in this request. In that case, resending the calls
     /// separately would not help.
     pub(super) fn fails_entirely_with(&self, error: &Error) -> bool {
-        !self.is_merged() || matches!(error, Error::NotFound(_)) && !self.is_mixed
+        // The messages share their destination, but not their calendar.
+        let lacks_destination =
+            matches!(error, Error::NotFound(_)) && error.reason() != Some(v1::ErrorReason::CalendarNotFound);
+        !self.is_merged() || lacks_destination && !self.is_mixed
     }
 
     /// Returns `true` if the request combines messages from more than one publish call.

@@ -116,6 +116,28 @@ impl PublishMessage {
         self
     }
 
+    /// Lets a calendar compute the due time, which [`Published::due_at_ms`](crate::Published::due_at_ms) reports.
+    ///
+    /// The calendar starts from [`PublishMessage::delay`], [`PublishMessage::due_at`] or now. It then counts its working
+    /// delay, if any, and moves to the first open instant. The queue's default delay does not apply. The option
+    /// conflicts with [`PublishMessage::max_wait`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use dwell_client::{CalendarTiming, PublishMessage};
+    /// let message = PublishMessage::new("reminders", "order 7").calendar(CalendarTiming {
+    ///     name: "office".into(),
+    ///     time_zone: "Asia/Tokyo".into(),
+    ///     working_days: 3,
+    ///     ..Default::default()
+    /// });
+    /// ```
+    pub fn calendar(mut self, calendar: v1::CalendarTiming) -> PublishMessage {
+        self.metadata.calendar = Some(Box::new(calendar));
+        self
+    }
+
     /// Sets the time to live, from 1 ms to ten years. The message expires once it has waited this long in the ready
     /// state. It does not expire while it is leased.
     pub fn ttl(mut self, ttl: Duration) -> PublishMessage {

@@ -18,6 +18,9 @@ pub struct Published {
     pub original_state: Option<v1::OriginalState>,
     /// The result of [`on_conflict`](crate::PublishMessage::on_conflict) in the first queue, if that option was set.
     pub conflict: Option<v1::ConflictResult>,
+    /// The due time that the message's [`calendar`](crate::PublishMessage::calendar) resulted in, in milliseconds since
+    /// the Unix epoch. A duplicate has that of its original.
+    pub due_at_ms: Option<i64>,
     /// One entry for each additional queue that the message was routed to.
     pub additional: Vec<StoredCopy>,
 }
@@ -77,7 +80,8 @@ impl From<v1::PublishResult> for PublishOutcome {
                 let additional = result.additional.into_iter().map(StoredCopy::from).collect();
                 let duplicate = result.duplicate;
                 let conflict = result.conflict;
-                let published = Published { handle, duplicate, original_state, conflict, additional };
+                let due_at_ms = Some(result.due_at_ms).filter(|at_ms| *at_ms != 0);
+                let published = Published { handle, duplicate, original_state, conflict, due_at_ms, additional };
                 match outcome {
                     v1::PublishOutcome::Duplicate => PublishOutcome::Duplicate(published),
                     _ => PublishOutcome::Stored(published),

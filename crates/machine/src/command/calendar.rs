@@ -26,6 +26,30 @@ pub struct DeleteCalendar {
     pub calendar: String,
 }
 
+/// The calendar that determines the due time of a published or rescheduled message.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct CalendarTiming {
+    /// The calendar's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The recipient's time zone, or empty for the calendar's own.
+    #[prost(string, tag = "2")]
+    pub time_zone: String,
+    /// A delay in open time. Ignored if `working_days` is set.
+    #[prost(uint64, tag = "3")]
+    pub working_time_ms: u64,
+    /// A delay in working days.
+    #[prost(uint32, tag = "4")]
+    pub working_days: u32,
+}
+
+impl CalendarTiming {
+    /// Returns the combined size of the text fields, in bytes.
+    pub fn texts_bytes(&self) -> usize {
+        self.name.len() + self.time_zone.len()
+    }
+}
+
 /// The times at which a calendar is open.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CalendarDefinition {

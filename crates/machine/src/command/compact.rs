@@ -167,6 +167,7 @@ impl PublishMessage {
             ttl_from_ms,
             was_held,
             was_received,
+            calendar,
         } = self;
         is_same(message_id, &other.content.message_id)
             && (*priority, *delay_ms, *due_at_ms) == (other.priority, other.delay_ms, other.due_at_ms)
@@ -177,6 +178,7 @@ impl PublishMessage {
             && (*ttl_from_ms, *was_held) == (other.ttl_from_ms, other.was_held)
             && *was_received == other.was_received
             && *on_conflict == other.on_conflict
+            && *calendar == other.calendar
             && *recall_pattern == other.recall_pattern
             && is_same(routing_key, &other.routing_key)
             && is_same(exchange, &other.exchange)
@@ -222,16 +224,18 @@ impl PublishMessage {
             routing_override: self.routing_override.clone(),
             recall_pattern: self.recall_pattern.clone(),
             user: copy(&self.user),
+            calendar: self.calendar.clone(),
             ..*self
         }
     }
 
     fn may_be_shared(&self) -> bool {
         let texts = [&self.routing_key, &self.exchange, &self.dedupe_id, &self.group].map(String::len);
+        let calendar_bytes = self.calendar.as_ref().map_or(0, |calendar| calendar.texts_bytes());
         self.content.headers.is_empty()
             && self.routing_override.is_none()
             && self.recall_pattern.is_none()
-            && texts.into_iter().sum::<usize>() + self.content.texts_bytes() <= SHARED_TEXT_BYTES_MAX
+            && texts.into_iter().sum::<usize>() + self.content.texts_bytes() + calendar_bytes <= SHARED_TEXT_BYTES_MAX
     }
 }
 
@@ -306,6 +310,7 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
+    use crate::command::calendar::CalendarTiming;
 
     /// prost does not compare the envelope's list of tags with the variants of `Command`.
     #[test]
@@ -344,6 +349,16 @@ mod tests {
         written(of(all));
         written(of(vec![message("q", "1"), PublishMessage { was_received: true, ..message("q", "2") }]));
         written(of(Vec::new()));
+    }
+
+    #[test]
+    fn each_message_keeps_its_own_calendar() {
+        let in_zone = |time_zone: &str| {
+            let timing = CalendarTiming { name: "office".into(), time_zone: time_zone.into(), ..Default::default() };
+            PublishMessage { calendar: Some(Box::new(timing)), ..message("q", "body") }
+        };
+        assert!(written(of(vec![in_zone("Asia/Tokyo"); 100])) < 700);
+        written(of(vec![in_zone("Asia/Tokyo"), in_zone("UTC"), message("q", "body"), in_zone("UTC")]));
     }
 
     #[test]

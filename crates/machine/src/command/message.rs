@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::calendar::CalendarTiming;
 use super::consumer::Ack;
 
 /// A command that stores messages atomically.
@@ -117,6 +118,9 @@ pub struct PublishMessage {
     /// Whether a handler received the job before it was exported.
     #[prost(bool, tag = "30")]
     pub was_received: bool,
+    /// The calendar that computes the due time, starting from the one that `delay_ms` or `due_at_ms` gives.
+    #[prost(message, optional, boxed, tag = "31")]
+    pub calendar: Option<Box<CalendarTiming>>,
 }
 
 /// The handling of a publish whose message ID is already in the queue.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::calendar::CalendarTiming;
 use super::message::{Content, ProducerSequence};
 
 /// An operation that recalls, reschedules, expires or retries a stored message.
@@ -68,6 +69,9 @@ pub struct Mutate {
     /// The producer sequence number, which makes the command idempotent.
     #[prost(message, optional, tag = "20")]
     pub producer: Option<ProducerSequence>,
+    /// The calendar that computes the due time of a reschedule, starting from the one in `mutation`.
+    #[prost(message, optional, boxed, tag = "23")]
+    pub calendar: Option<Box<CalendarTiming>>,
     /// The other queues in which the user may recall, as a [recall pattern](crate::PublishMessage::recall_pattern).
     #[prost(string, optional, tag = "21")]
     pub recall_pattern: Option<String>,
@@ -97,6 +101,9 @@ pub struct MutateById {
     /// The producer sequence number, which makes the command idempotent.
     #[prost(message, optional, tag = "20")]
     pub producer: Option<ProducerSequence>,
+    /// The calendar that computes the due time of a reschedule, starting from the one in `mutation`.
+    #[prost(message, optional, boxed, tag = "23")]
+    pub calendar: Option<Box<CalendarTiming>>,
     /// The other queues in which the user may recall, as a [recall pattern](crate::PublishMessage::recall_pattern).
     #[prost(string, optional, tag = "21")]
     pub recall_pattern: Option<String>,

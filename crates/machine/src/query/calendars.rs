@@ -3,6 +3,8 @@
 use std::ops::Bound;
 
 use super::machine::Machine;
+use crate::command::{CalendarTiming, Reschedule};
+use crate::refusal::Refusal;
 use crate::state::calendars::StoredCalendar;
 
 /// The names of the queues and schedules that use a calendar, each in order.
@@ -18,6 +20,14 @@ impl Machine {
     /// Returns a calendar, if it exists.
     pub fn calendar(&self, name: &str) -> Option<&StoredCalendar> {
         self.state.calendars.by_name().get(name)
+    }
+
+    /// Returns the due time that a reschedule with a calendar results in at `now_ms`.
+    ///
+    /// # Errors
+    /// Fails if the calendar does not exist, or cannot compute the time.
+    pub fn calendar_due_time(&self, timing: &CalendarTiming, to: Reschedule, now_ms: u64) -> Result<u64, Refusal> {
+        self.state.calendars.due_time(timing, to.due_ms(now_ms), now_ms, self.state.tzdb.database())
     }
 
     /// Returns up to `limit` calendars whose names start with `prefix` and sort after `after`, in name order.

@@ -127,6 +127,9 @@ pub(crate) struct OutcomeRecord {
     /// The error, if the command was rejected for a reason other than a missing queue.
     #[prost(message, optional, tag = "4")]
     pub refusal: Option<RefusalRecord>,
+    /// The due times that calendars gave the published messages, or empty if none had a calendar.
+    #[prost(uint64, repeated, tag = "5")]
+    pub due_times_ms: Vec<u64>,
     /// The result of a recall, reschedule or expire command.
     #[prost(message, optional, tag = "20")]
     pub mutated: Option<MutatedRecord>,
@@ -147,6 +150,8 @@ pub(crate) struct MutatedRecord {
     pub has_more: bool,
     #[prost(message, repeated, tag = "3")]
     pub held: Vec<HeldMessages>,
+    #[prost(uint64, tag = "4")]
+    pub due_at_ms: u64,
 }
 
 /// The messages with the outcome [`MutationOutcome::Held`] that are in one holding queue.
@@ -234,7 +239,7 @@ pub(crate) struct RefusalRecord {
     pub kind: i32,
     #[prost(string, tag = "2")]
     pub name: String,
-    /// The routing key, or the name of a push header.
+    /// The routing key, or the name of a push header or a time zone.
     #[prost(string, tag = "3")]
     pub routing_key: String,
     #[prost(uint64, tag = "4")]
@@ -267,6 +272,11 @@ pub(crate) enum RefusalKind {
     PushHeaderNotListed = 25,
     PushHeaderReserved = 26,
     PushHeaderValue = 27,
+    CalendarNotFound = 40,
+    UnknownTimeZone = 41,
+    OvernightDays = 42,
+    DueTooFar = 43,
+    ExpiresBeforeDue = 44,
 }
 
 /// A row of [`crate::Table::Dedupe`].
@@ -278,6 +288,9 @@ pub(crate) struct DedupeRecord {
     /// [`DedupeRecord::UNIQUE`] if the window lasts until the message is removed.
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
+    /// The due time that a calendar gave the message, or 0. A duplicate reports it.
+    #[prost(uint64, tag = "3")]
+    pub calendar_due_ms: u64,
 }
 
 impl DedupeRecord {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::user_quotas::{Resource, UserQuotas};
-use crate::calendar::Calendar;
+use crate::calendar::{Calendar, CalendarError, WorkingDelay};
+use crate::command::CalendarTiming;
+use crate::limits::HORIZON_MS;
 use crate::record::CalendarRecord;
 use crate::refusal::Refusal;
 use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, WriteExt, corrupt, decode};
@@ -56,6 +58,28 @@ impl Calendars {
     /// Checks that the calendar of a queue or a schedule exists, unless the name is empty.
     pub fn check_reference(&self, name: &str) -> Result<(), Refusal> {
         if name.is_empty() { Ok(()) } else { self.resolve(name).map(drop) }
+    }
+
+    /// Returns the due time of a message that would be due at `requested_ms` without its calendar.
+    pub fn due_time(
+        &self,
+        timing: &CalendarTiming,
+        requested_ms: u64,
+        now_ms: u64,
+        zones: &TimeZoneDatabase,
+    ) -> Result<u64, Refusal> {
+        let refusal = |problem| Refusal::NoDueTime { calendar: timing.name.clone(), problem };
+        let calendar = self.resolve(&timing.name)?.in_zone(&timing.time_zone, zones).map_err(refusal)?;
+        let delay = match timing.working_days {
+            0 => WorkingDelay::TimeMs(timing.working_time_ms),
+            days => WorkingDelay::Days(days),
+        };
+
+        let due_ms = calendar.add_delay(requested_ms.max(now_ms), delay).map_err(refusal)?;
+        if due_ms > now_ms.saturating_add(HORIZON_MS) {
+            return Err(refusal(CalendarError::TooFar));
+        }
+        Ok(due_ms)
     }
 
     /// Creates or replaces a calendar, and charges it to its owner's quota.

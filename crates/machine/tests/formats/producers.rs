@@ -92,6 +92,7 @@ fn outcomes_match_the_recorded_files() {
     let mutated = |outcomes: &[(u64, MutationOutcome)], duplicate| Reply::Mutated {
         held: Vec::new(),
         outcomes: outcomes.to_vec(),
+        due_at_ms: 0,
         has_more: false,
         duplicate,
     };
@@ -100,9 +101,16 @@ fn outcomes_match_the_recorded_files() {
     let ended = [(1, Recalled), (2, Done), (4, Acknowledged), (5, Expired), (6, Discarded)];
     assert_eq!(replies[2], mutated(&ended, false));
     let stored = [7, 8].map(|sequence| PublishResult::Stored { sequence }).to_vec();
-    assert_eq!(replies[3], Reply::Published { results: stored, duplicate: false });
+    assert_eq!(replies[3], Reply::Published { results: stored, due_times_ms: Vec::new(), duplicate: false });
     let copy = RoutedCopy { queue: orders(), sequence: 3, first: Some(OriginalState::Scheduled), conflict: None };
-    assert_eq!(replies[4], Reply::Published { results: vec![PublishResult::Routed(vec![copy])], duplicate: true });
+    assert_eq!(
+        replies[4],
+        Reply::Published {
+            results: vec![PublishResult::Routed(vec![copy])],
+            due_times_ms: Vec::new(),
+            duplicate: true
+        }
+    );
 }
 
 /// Returns a log that publishes and acknowledges messages with common field values, to exercise the compact encoding.

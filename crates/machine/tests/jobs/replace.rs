@@ -109,7 +109,7 @@ fn a_retried_publish_does_not_replace_a_newer_body() {
     let Reply::Published { results, .. } = node.apply(publish.clone()) else { panic!("not published") };
     node.upsert(replacing("B", 0));
     node.reopen();
-    assert_eq!(node.apply(publish), Reply::Published { results, duplicate: true });
+    assert_eq!(node.apply(publish), Reply::Published { results, due_times_ms: Vec::new(), duplicate: true });
     node.receive(10);
     assert_eq!(node.bodies(), ["B"]);
 }

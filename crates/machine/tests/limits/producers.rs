@@ -16,7 +16,7 @@ fn delete(producer_id: String) -> Command {
     Command::DeleteProducer(DeleteProducer { producer_id })
 }
 
-const APPLIED: Reply = Reply::Published { results: Vec::new(), duplicate: false };
+const APPLIED: Reply = Reply::Published { results: Vec::new(), due_times_ms: Vec::new(), duplicate: false };
 
 #[test]
 fn durable_producers_count_against_their_user_until_they_are_deleted() {

@@ -98,7 +98,7 @@ impl Reference {
                 *outcome = MutationOutcome::Routed;
             }
         }
-        Ok(Reply::Mutated { outcomes, held, has_more: false, duplicate: false })
+        Ok(Reply::Mutated { outcomes, held, due_at_ms: 0, has_more: false, duplicate: false })
     }
 
     fn mutate_found(&mut self, mutate: &MutateById) -> Result<Reply, Refusal> {
@@ -141,7 +141,7 @@ impl Reference {
             outcomes
                 .push((0, if has_forgotten && !is_retry { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
         }
-        Ok(Reply::Mutated { outcomes, held, has_more, duplicate: false })
+        Ok(Reply::Mutated { outcomes, held, due_at_ms: 0, has_more, duplicate: false })
     }
 
     /// Returns the messages that a request by ID selects. Only a retry selects a failed message whose ID has been used

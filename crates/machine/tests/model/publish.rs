@@ -98,10 +98,10 @@ impl Reference {
             return match outcome {
                 Reply::Published { results, .. } => {
                     let results = results.into_iter().map(|result| self.with_current_states(result)).collect();
-                    Ok(Reply::Published { results, duplicate: true })
+                    Ok(Reply::Published { results, due_times_ms: Vec::new(), duplicate: true })
                 }
                 Reply::Mutated { outcomes, held, has_more, .. } => {
-                    Ok(Reply::Mutated { outcomes, held, has_more, duplicate: true })
+                    Ok(Reply::Mutated { outcomes, held, due_at_ms: 0, has_more, duplicate: true })
                 }
                 refused => Ok(refused),
             };
@@ -141,7 +141,7 @@ impl Reference {
 
     fn store_all(&mut self, messages: &[PublishMessage], routes: &[BTreeSet<u64>], admission: Admission) -> Reply {
         let stored = messages.iter().zip(routes).map(|(message, targets)| self.store(message, targets, admission));
-        Reply::Published { results: stored.collect(), duplicate: false }
+        Reply::Published { results: stored.collect(), due_times_ms: Vec::new(), duplicate: false }
     }
 
     /// Publishes a schedule's message when the schedule fires.

@@ -321,6 +321,7 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         ttl_from_ms: 0,
         was_held: false,
         was_received: false,
+        calendar: None,
         from_x_delay: false,
         on_conflict: None,
         recall_pattern: None,

@@ -3,6 +3,7 @@
 //! Each family of requests has its own submodule, and this module holds the shared helpers. Error messages include the
 //! path of the invalid field, the limit that applies, and the rejected value.
 
+mod calendar_timing;
 mod calendars;
 mod conflict;
 mod consume;
@@ -41,8 +42,8 @@ pub use exchanges::{binding, declare_exchange};
 pub use files::{declare_file, file_object, record_file_object};
 pub use history::{history_subject, job_outcomes};
 pub use inventory::{
-    Named, Scope, Selected, Wanted, batched_target, browse, export, forecast, keeps_history, moved, mutation_batch,
-    new_time, retried, retried_target, search, selection, sole_id, target, wanted,
+    Change, Named, Scope, Selected, Wanted, batched_target, browse, export, forecast, keeps_history, moved,
+    mutation_batch, new_time, retried, retried_target, search, selection, sole_id, target, wanted,
 };
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_name, update_namespace};

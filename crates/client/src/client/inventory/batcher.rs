@@ -207,7 +207,11 @@ pub(super) fn is_batchable(request: &Request) -> bool {
     let Some(v1::Target { queue, by: Some(By::MessageId(id)), forget_history: false, .. }) = target else {
         return false;
     };
-    queue.len() + id.len() <= NAMES_BYTES_MAX
+    let calendar = match request {
+        Request::Reschedule(v1::RescheduleRequest { time: Some(time), .. }) => time.calendar.as_ref(),
+        _ => None,
+    };
+    queue.len() + id.len() + calendar.map_or(0, prost::Message::encoded_len) <= NAMES_BYTES_MAX
 }
 
 async fn collect_and_send(core: Arc<Core>, producers: Arc<Producers>, in_flight: Arc<InFlight>, batch: Batch) {

@@ -29,6 +29,8 @@ pub struct Mutation {
     /// Whether there are more messages with the requested ID. To continue, call again with [`Target::after`] set to the
     /// sequence number of the last result.
     pub has_more: bool,
+    /// The due time that [`NewTime::calendar`] resulted in, in milliseconds since the Unix epoch.
+    pub due_at_ms: Option<i64>,
 }
 
 impl Mutation {
@@ -241,7 +243,11 @@ impl From<v1::MutationResponse> for Mutation {
             handle: it.handle.unwrap_or_default(),
             holding_queue: Some(it.holding_queue).filter(|name| !name.is_empty()),
         };
-        Mutation { mutated: response.mutated.into_iter().map(result).collect(), has_more: response.has_more }
+        Mutation {
+            mutated: response.mutated.into_iter().map(result).collect(),
+            has_more: response.has_more,
+            due_at_ms: Some(response.due_at_ms).filter(|at_ms| *at_ms != 0),
+        }
     }
 }
 

@@ -201,14 +201,14 @@ impl Selection {
 }
 
 /// The new due time of a rescheduled message.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct NewTime(Visible);
+#[derive(Debug, Clone, PartialEq)]
+pub struct NewTime(v1::NewTime);
 
 impl NewTime {
     /// Reschedules the message with the given delay, counted from when the change is committed. The delay has
     /// millisecond resolution and must be at most ten years.
     pub fn delay(delay: Duration) -> NewTime {
-        NewTime(Visible::DelayMs(milliseconds(delay)))
+        NewTime(v1::NewTime { visible: Some(Visible::DelayMs(milliseconds(delay))), calendar: None })
     }
 
     /// Reschedules the message for the time `at`, which must be within ten years of now. A time in the past makes the
@@ -219,10 +219,22 @@ impl NewTime {
 
     /// Reschedules the message for `at_ms`, in milliseconds since the Unix epoch.
     pub fn due_at_ms(at_ms: i64) -> NewTime {
-        NewTime(Visible::DueAtMs(at_ms))
+        NewTime(v1::NewTime { visible: Some(Visible::DueAtMs(at_ms)), calendar: None })
+    }
+
+    /// Reschedules the message for the time at which the change is committed.
+    pub fn now() -> NewTime {
+        NewTime::delay(Duration::ZERO)
+    }
+
+    /// Lets a calendar compute the due time from this one, as [`PublishMessage::calendar`](crate::PublishMessage::calendar)
+    /// does. [`Mutation::due_at_ms`](super::Mutation::due_at_ms) reports the result.
+    pub fn calendar(mut self, calendar: v1::CalendarTiming) -> NewTime {
+        self.0.calendar = Some(calendar);
+        self
     }
 
     pub(crate) fn into_proto(self) -> v1::NewTime {
-        v1::NewTime { visible: Some(self.0), calendar: None }
+        self.0
     }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Draft {
     pub received_earlier: bool,
     /// See [`Ticket::resumes_group`].
     pub resumes_group: bool,
+    /// Whether a calendar has computed `due`.
+    pub has_calendar: bool,
 }
 
 impl Draft {
@@ -96,6 +98,7 @@ impl Draft {
             lease_lost: false,
             received_earlier: message.was_received,
             resumes_group: message.was_received,
+            has_calendar: message.calendar.is_some(),
         }
     }
 
@@ -124,6 +127,7 @@ impl Draft {
             lease_lost: ticket.lease_lost,
             received_earlier: ticket.was_received(),
             resumes_group: false,
+            has_calendar: false,
         }
     }
 
@@ -238,7 +242,8 @@ fn register(
             (_, 0) => Some(step.clock.deadline_after(DEDUPE_WINDOW_MS_DEFAULT)),
             (_, window_ms) => Some(step.clock.deadline_after(window_ms)),
         };
-        queue.dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, until_ms)?;
+        let calendar_due_ms = if draft.has_calendar { row.due_at_ms } else { 0 };
+        queue.dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, until_ms, calendar_due_ms)?;
     }
     if let Some(from) = &row.moved_from {
         link_histories(step, from, queue_id, sequence, &ticket);

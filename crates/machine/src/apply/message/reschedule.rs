@@ -85,7 +85,7 @@ fn reserve_unique_id(
     if let Some(row) = message_records::read(step.store, queue_id, sequence, ticket)?
         && dedupe.find(step.store, step.clock, &row.dedupe_id)?.is_none()
     {
-        dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, None)?;
+        dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, None, 0)?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use super::action::{self, Rank};
 use crate::apply::error::ApplyResult;
 use crate::apply::publish::idempotence;
 use crate::apply::step::Step;
-use crate::command::{Mutate, MutateById, Mutation};
+use crate::command::{CalendarTiming, Mutate, MutateById, Mutation, Reschedule};
 use crate::limits::{
     COPIED_BYTES_MAX, ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, HOLDING_QUEUES_MAX, MUTATE_BYTES_MAX, MUTATE_HANDLES_MAX,
 };
@@ -26,16 +26,17 @@ struct Results {
 }
 
 impl Results {
-    fn into_reply(self, has_more: bool) -> Reply {
+    fn into_reply(self, due_at_ms: u64, has_more: bool) -> Reply {
         let held = self.held.into_iter().map(|(holding_queue, sequences)| HeldMessages { holding_queue, sequences });
-        Reply::Mutated { outcomes: self.outcomes, held: held.collect(), has_more, duplicate: false }
+        Reply::Mutated { outcomes: self.outcomes, held: held.collect(), due_at_ms, has_more, duplicate: false }
     }
 }
 
 /// Changes the messages with the given sequence numbers.
 pub fn by_handle(step: &mut Step<'_, impl Store>, command: Mutate) -> ApplyResult {
     idempotence::once(step, command.producer, is_publish_reply, |step| {
-        let request = request(step, &command.queue, command.mutation, command.revoke, &command.recall_pattern)?;
+        let (mutation, due_at_ms) = with_calendar(step, command.mutation, command.calendar.as_deref())?;
+        let request = request(step, &command.queue, mutation, command.revoke, &command.recall_pattern)?;
         let hints = Hints::new(step.contents(request.queue_id).holding_queues());
         let reads_held = !hints.holdings.is_empty() || step.queues[request.queue_id].kind() == QueueKind::Holding;
         if reads_held || can_be_refused(step, &request) {
@@ -46,7 +47,7 @@ pub fn by_handle(step: &mut Step<'_, impl Store>, command: Mutate) -> ApplyResul
         }
         let mut results = mutate(step, &request, &hints, &command.sequences, false)?;
         report_routed(step, request.queue_id, &mut results.outcomes)?;
-        Ok(results.into_reply(false))
+        Ok(results.into_reply(due_at_ms, false))
     })
 }
 
@@ -54,7 +55,8 @@ pub fn by_handle(step: &mut Step<'_, impl Store>, command: Mutate) -> ApplyResul
 /// earlier messages with that ID.
 pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResult {
     idempotence::once(step, command.producer, is_publish_reply, |step| {
-        let request = request(step, &command.queue, command.mutation, command.revoke, &command.recall_pattern)?;
+        let (mutation, due_at_ms) = with_calendar(step, command.mutation, command.calendar.as_deref())?;
+        let request = request(step, &command.queue, mutation, command.revoke, &command.recall_pattern)?;
         let queue_id = request.queue_id;
         let hash = key::hash(&command.message_id);
         let mut page = match request.is_retry() {
@@ -92,8 +94,20 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
             let may_be_forgotten = step.queues[queue_id].outcomes.has_evicted() && !request.is_retry();
             outcomes.push((0, if may_be_forgotten { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
         }
-        Ok(results.into_reply(page.has_more))
+        Ok(results.into_reply(due_at_ms, page.has_more))
     })
+}
+
+/// Applies a calendar to a reschedule. Also returns the resulting due time, or 0 without a calendar.
+fn with_calendar(
+    step: &Step<'_, impl Store>,
+    mutation: Option<Mutation>,
+    calendar: Option<&CalendarTiming>,
+) -> Result<(Option<Mutation>, u64), Refusal> {
+    let (Some(Mutation::Reschedule(to)), Some(timing)) = (mutation, calendar) else { return Ok((mutation, 0)) };
+    let now_ms = step.clock.now_ms();
+    let due_at_ms = step.calendars.due_time(timing, to.due_ms(now_ms), now_ms, step.tzdb.database())?;
+    Ok((Some(Mutation::Reschedule(Reschedule { delay_ms: 0, due_at_ms })), due_at_ms))
 }
 
 fn request<'a>(

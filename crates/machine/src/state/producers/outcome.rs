@@ -1,5 +1,6 @@
 //! Converts replies to and from their stored form. Replies are stored so that a retry gets the same result.
 
+use crate::calendar::CalendarError;
 use crate::command::Unpushable;
 use crate::limits::{COPIED_BYTES_MAX, COPIES_MAX, ROUTING_COST_MAX, TARGETS_MAX, WIDE_COPIES_MAX};
 use crate::record::{
@@ -11,12 +12,19 @@ use crate::reply::{OriginalState, PublishResult, Reply, RoutedCopy};
 /// Converts a reply to its stored form.
 pub(crate) fn to_record(reply: &Reply) -> OutcomeRecord {
     match reply {
-        Reply::Published { results, .. } => results_record(results),
-        Reply::Mutated { outcomes, held, has_more, .. } => {
+        Reply::Published { results, due_times_ms, .. } => {
+            OutcomeRecord { due_times_ms: due_times_ms.clone(), ..results_record(results) }
+        }
+        Reply::Mutated { outcomes, held, due_at_ms, has_more, .. } => {
             let messages = outcomes
                 .iter()
                 .map(|(sequence, outcome)| MutatedMessageRecord { sequence: *sequence, outcome: (*outcome).into() });
-            let mutated = MutatedRecord { messages: messages.collect(), has_more: *has_more, held: held.clone() };
+            let mutated = MutatedRecord {
+                messages: messages.collect(),
+                has_more: *has_more,
+                held: held.clone(),
+                due_at_ms: *due_at_ms,
+            };
             OutcomeRecord { mutated: Some(mutated), ..OutcomeRecord::default() }
         }
         Reply::Refused(Refusal::QueueNotFound { queue }) => {
@@ -89,6 +97,15 @@ fn refusal_record(refusal: &Refusal) -> RefusalRecord {
             };
             (kind, queue.clone(), header, bytes)
         }
+        Refusal::CalendarNotFound { calendar } => (RefusalKind::CalendarNotFound, calendar.clone(), "", 0),
+        Refusal::NoDueTime { calendar, problem } => match problem {
+            CalendarError::TimeZone { name } => (RefusalKind::UnknownTimeZone, calendar.clone(), name.as_str(), 0),
+            CalendarError::OvernightDays => (RefusalKind::OvernightDays, calendar.clone(), "", 0),
+            CalendarError::TooFar => (RefusalKind::DueTooFar, calendar.clone(), "", 0),
+        },
+        Refusal::ExpiresBeforeDue { calendar, due_at_ms } => {
+            (RefusalKind::ExpiresBeforeDue, calendar.clone(), "", *due_at_ms)
+        }
         // The only other error that a publish, recall, reschedule or expire request can return is `TooManyTargets`.
         _ => (RefusalKind::TooManyTargets, String::new(), "", 0),
     };
@@ -103,16 +120,16 @@ pub(crate) fn to_reply(row: OutcomeRecord) -> Reply {
     if let Some(refusal) = row.refusal {
         return Reply::Refused(to_refusal(refusal));
     }
-    if let Some(MutatedRecord { messages, has_more, held }) = row.mutated {
+    if let Some(MutatedRecord { messages, has_more, held, due_at_ms }) = row.mutated {
         let outcomes = messages.into_iter().map(|message| (message.sequence, message.outcome())).collect();
-        return Reply::Mutated { outcomes, held, has_more, duplicate: true };
+        return Reply::Mutated { outcomes, held, due_at_ms, has_more, duplicate: true };
     }
     let results = if row.results.is_empty() {
         row.sequences.into_iter().map(|sequence| PublishResult::Stored { sequence }).collect()
     } else {
         row.results.into_iter().map(to_result).collect()
     };
-    Reply::Published { results, duplicate: true }
+    Reply::Published { results, due_times_ms: row.due_times_ms, duplicate: true }
 }
 
 fn to_result(row: ResultRecord) -> PublishResult {
@@ -166,6 +183,13 @@ fn to_refusal(row: RefusalRecord) -> Refusal {
             Refusal::TooMuchCopying { bytes, limit: COPIED_BYTES_MAX }
         }
         RefusalKind::TooMuchRouting => Refusal::TooMuchRouting { limit: ROUTING_COST_MAX },
+        RefusalKind::CalendarNotFound => Refusal::CalendarNotFound { calendar: row.name },
+        RefusalKind::UnknownTimeZone => {
+            Refusal::NoDueTime { calendar: row.name, problem: CalendarError::TimeZone { name: row.routing_key } }
+        }
+        RefusalKind::OvernightDays => Refusal::NoDueTime { calendar: row.name, problem: CalendarError::OvernightDays },
+        RefusalKind::DueTooFar => Refusal::NoDueTime { calendar: row.name, problem: CalendarError::TooFar },
+        RefusalKind::ExpiresBeforeDue => Refusal::ExpiresBeforeDue { calendar: row.name, due_at_ms: row.number },
         RefusalKind::NothingToDo => Refusal::NothingToDo,
         RefusalKind::RecallDenied => Refusal::RecallDenied { queue: row.name },
         RefusalKind::QueueFull => Refusal::QueueFull { queue: row.name },

@@ -27,6 +27,13 @@ impl DedupeIndex {
         Ok(self.read(store, id)?.filter(|row| row.until_ms > clock.elapsed_ms()).map(|row| row.sequence))
     }
 
+    /// Returns the due time that a calendar gave the message with this deduplication ID. Returns `None` if the message
+    /// had no calendar, or if the ID is unknown or has expired.
+    pub fn calendar_due_ms(&self, store: &impl StoreRead, clock: &Clock, id: &str) -> StoreResult<Option<u64>> {
+        let current = self.read(store, id)?.filter(|row| row.until_ms > clock.elapsed_ms());
+        Ok(current.map(|row| row.calendar_due_ms).filter(|due_ms| *due_ms != 0))
+    }
+
     /// Stores a deduplication ID that expires when the monotonic elapsed-time clock reaches `until_ms`. If `until_ms`
     /// is `None`, the ID is kept until its message is removed.
     pub fn insert(
@@ -36,8 +43,9 @@ impl DedupeIndex {
         id: &str,
         sequence: u64,
         until_ms: Option<u64>,
+        calendar_due_ms: u64,
     ) -> StoreResult<()> {
-        let row = DedupeRecord { sequence, until_ms: until_ms.unwrap_or(DedupeRecord::UNIQUE) };
+        let row = DedupeRecord { sequence, until_ms: until_ms.unwrap_or(DedupeRecord::UNIQUE), calendar_due_ms };
         // An expired entry for this ID may still exist. Overwriting it is safe, because the old entry's expiry timer is
         // ignored once the ID maps to a different message.
         self.count += u64::from(self.read(store, id)?.is_none());

@@ -23,6 +23,9 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::ExchangeNotFound { exchange } => new(Reason::ExchangeNotFound).with("exchange", exchange),
         Refusal::BadCalendar { field, problem } => Failure::invalid_field(&format!("definition.{field}"), problem),
         Refusal::CalendarNotFound { calendar } => new(Reason::CalendarNotFound).with("calendar", calendar),
+        Refusal::NoDueTime { calendar, .. } | Refusal::ExpiresBeforeDue { calendar, .. } => {
+            new(Reason::InvalidRequest).with("calendar", calendar)
+        }
         Refusal::CalendarInUse { calendar, .. } => new(Reason::CalendarInUse).with("calendar", calendar),
         Refusal::CalendarDiffers { calendar, field, version } => {
             new(Reason::CalendarConflict).with("calendar", calendar).with("field", field).with("version", version)

@@ -25,13 +25,14 @@ use crate::admission::principal::{fairness_key, on_behalf_of};
 use crate::admission::search_pacer::SearchPacer;
 use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::convert::signed;
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::{Executor, accepted};
 use crate::broker::handlers::forget;
 use crate::broker::handlers::searcher::{Purpose, Searcher};
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
-use crate::broker::validate::{self, Scope, Selected};
+use crate::broker::validate::{self, Change, Scope, Selected};
 use crate::namespaces::namespace::Namespace;
 
 /// The maximum number of unread progress responses. A bulk operation pauses when this buffer is full, so a slow client
@@ -91,7 +92,30 @@ impl BulkMutator {
             // The commands share no cursor, so they would each measure the delay from a different time.
             *to = Reschedule { delay_ms: 0, due_at_ms: now_ms + to.delay_ms };
         }
-        self.start(call, selected, Action::Mutate(mutation))
+        self.start(call, selected, Action::Mutate(mutation), 0)
+    }
+
+    /// Like [`Self::mutate`], but first applies the calendar of a reschedule, so that all batches set the same due time.
+    pub(super) async fn reschedule(
+        &self,
+        call: &CallContext,
+        selection: Option<v1::Selection>,
+        Change { mutation, calendar }: Change,
+    ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
+        let (Mutation::Reschedule(to), Some(timing)) = (mutation, calendar) else {
+            return self.mutate(call, selection, mutation);
+        };
+        let selected = validate::selection(selection, self.clock.now_ms())?;
+        validate::keeps_history("selection", selected.forget_history)?;
+
+        let permit = self.executor.read_permit(Consistency::Linearizable).await?;
+        let clock_ms = self.clock.now_ms();
+        let computed =
+            permit.read(move |machine, _| machine.calendar_due_time(&timing, to, machine.now_ms().max(clock_ms)));
+        let due_at_ms = computed.await?.map_err(RequestError::Refused)?;
+
+        let mutation = Mutation::Reschedule(Reschedule { delay_ms: 0, due_at_ms });
+        self.start(call, selected, Action::Mutate(mutation), due_at_ms)
     }
 
     /// Like [`Self::mutate`], but moves the messages to another queue.
@@ -101,7 +125,7 @@ impl BulkMutator {
         request: v1::MoveMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let (selected, to) = validate::moved(request, self.clock.now_ms())?;
-        self.start(call, selected, Action::Move(to))
+        self.start(call, selected, Action::Move(to), 0)
     }
 
     fn start(
@@ -109,6 +133,7 @@ impl BulkMutator {
         call: &CallContext,
         selected: Selected,
         action: Action,
+        calendar_due_ms: u64,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
         let Selected { scope, filter, revoke, dry_run, probes_content, forget_history } = selected;
         self.check_scope(call, &scope, probes_content)?;
@@ -125,7 +150,7 @@ impl BulkMutator {
             forgets_history: forget_history && !dry_run,
             revoke,
             dry_run: dry_run.then(DryRun::default),
-            progress: v1::MutationProgress::default(),
+            progress: v1::MutationProgress { due_at_ms: signed(calendar_due_ms), ..Default::default() },
             unchanged: 0,
             scanned: BTreeSet::new(),
             refusal: None,
@@ -278,7 +303,8 @@ impl Run {
         let v1::MutationProgress { examined, mutated, revoked, retries_cancelled, failed_removed, .. } = self.progress;
         let changed =
             v1::MutationProgress { mutated, revoked, retries_cancelled, failed_removed, ..Default::default() };
-        self.progress = v1::MutationProgress { examined, matched: mutated, ..changed };
+        self.progress =
+            v1::MutationProgress { examined, matched: mutated, due_at_ms: self.progress.due_at_ms, ..changed };
         self.unchanged = 0;
         self.dry_run = self.dry_run.as_ref().map(|_| DryRun::default());
         if let Action::Mutate(Mutation::Reschedule(to)) = &mut self.action {

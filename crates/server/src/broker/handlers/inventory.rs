@@ -64,7 +64,7 @@ impl InventoryHandler {
         request: v1::RecallRequest,
     ) -> Result<v1::MutationResponse, RequestError> {
         let mutation = Mutation::Recall(Recall {});
-        self.mutator.mutate_named(call, request.target, request.producer, mutation).await
+        self.mutator.mutate_named(call, request.target, request.producer, mutation.into()).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
@@ -73,8 +73,8 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::RescheduleRequest,
     ) -> Result<v1::MutationResponse, RequestError> {
-        let mutation = self.reschedule_mutation(request.time)?;
-        self.mutator.mutate_named(call, request.target, request.producer, mutation).await
+        let change = self.reschedule_mutation(request.time)?;
+        self.mutator.mutate_named(call, request.target, request.producer, change).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
@@ -84,7 +84,7 @@ impl InventoryHandler {
         request: v1::ExpireNowRequest,
     ) -> Result<v1::MutationResponse, RequestError> {
         let mutation = Mutation::ExpireNow(ExpireNow {});
-        self.mutator.mutate_named(call, request.target, request.producer, mutation).await
+        self.mutator.mutate_named(call, request.target, request.producer, mutation.into()).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
@@ -93,7 +93,7 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::RetryRequest,
     ) -> Result<v1::MutationResponse, RequestError> {
-        self.mutator.mutate_named(call, request.target, request.producer, Mutation::Retry(Retry {})).await
+        self.mutator.mutate_named(call, request.target, request.producer, Mutation::Retry(Retry {}).into()).await
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -130,8 +130,8 @@ impl InventoryHandler {
         call: &CallContext,
         request: v1::RescheduleMatchingRequest,
     ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
-        let mutation = self.reschedule_mutation(request.time)?;
-        self.bulk.mutate(call, request.selection, mutation)
+        let change = self.reschedule_mutation(request.time)?;
+        self.bulk.reschedule(call, request.selection, change).await
     }
 
     #[tracing::instrument(skip_all, fields(
@@ -375,8 +375,8 @@ impl InventoryHandler {
         }
     }
 
-    fn reschedule_mutation(&self, time: Option<v1::NewTime>) -> Result<Mutation, RequestError> {
-        Ok(Mutation::Reschedule(validate::new_time(time, self.clock.now_ms())?))
+    fn reschedule_mutation(&self, time: Option<v1::NewTime>) -> Result<validate::Change, RequestError> {
+        Ok(validate::new_time(time, self.clock.now_ms())?)
     }
 }
 

@@ -7,7 +7,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::target::By;
 
 use crate::broker::context::{CallContext, scoped_to};
-use crate::broker::convert::MachineEnum as _;
+use crate::broker::convert::{MachineEnum as _, signed};
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::Executor;
 use crate::broker::full_queue;
@@ -15,7 +15,7 @@ use crate::broker::handlers::deliveries::handle_of;
 use crate::broker::handlers::forget;
 use crate::broker::quotas::WriteAdmission;
 use crate::broker::resources::Resources;
-use crate::broker::validate::{self, Named};
+use crate::broker::validate::{self, Change, Named};
 use crate::namespaces::namespace::Namespace;
 
 /// Executes requests that recall, reschedule, expire or retry specific messages.
@@ -41,22 +41,22 @@ impl Mutator {
         call: &CallContext,
         target: Option<v1::Target>,
         producer: Option<v1::ProducerSequence>,
-        mutation: Mutation,
+        change: Change,
     ) -> Result<v1::MutationResponse, RequestError> {
-        let named = match mutation {
+        let named = match change.mutation {
             Mutation::Retry(_) => {
                 self.admission.check_move()?;
                 validate::retried_target(target)?
             }
             _ => validate::target(target)?,
         };
-        if !matches!(mutation, Mutation::Recall(_)) {
+        if !matches!(change.mutation, Mutation::Recall(_)) {
             validate::keeps_history("target", named.forget_history)?;
         }
         let producer = validate::producer(producer)?;
         let queue = named.queue.clone();
         let forgotten = named.forget_history.then(|| history_of(&named));
-        let mutating = self.executor.propose(command_for(call, named, producer, mutation)?);
+        let mutating = self.executor.propose(command_for(call, named, producer, change)?);
         let reply = forget::around(&self.executor, &call.caller, forgotten, mutating).await;
         response_of(&self.namespace, &queue, full_queue::explained(&self.executor, &call.caller, reply).await?)
     }
@@ -68,21 +68,21 @@ pub(super) fn response_of(
     queue: &str,
     reply: Reply,
 ) -> Result<v1::MutationResponse, RequestError> {
-    let Reply::Mutated { outcomes, held, has_more, duplicate } = reply else {
+    let Reply::Mutated { outcomes, held, due_at_ms, has_more, duplicate } = reply else {
         return Err(RequestError::UnexpectedReply);
     };
     let mutated = outcomes.into_iter().map(|outcome| mutated_of(namespace, queue, &held, outcome));
-    Ok(v1::MutationResponse { mutated: mutated.collect(), has_more, duplicate, due_at_ms: 0 })
+    Ok(v1::MutationResponse { mutated: mutated.collect(), has_more, duplicate, due_at_ms: signed(due_at_ms) })
 }
 
-/// Returns the command that applies `mutation` on behalf of the caller.
+/// Returns the command that applies `change` on behalf of the caller.
 pub(super) fn command_for(
     call: &CallContext,
     named: Named,
     producer: Option<ProducerSequence>,
-    mutation: Mutation,
+    change: Change,
 ) -> Result<Command, Invalid> {
-    let command = command(named, producer, mutation, call.caller.recall_pattern()).with_digest();
+    let command = command(named, producer, change, call.caller.recall_pattern()).with_digest();
     call.pin(scoped_to(&call.principal, command))
 }
 
@@ -97,7 +97,7 @@ fn history_of(Named { queue, by, .. }: &Named) -> ForgetHistory {
 fn command(
     named: Named,
     producer: Option<ProducerSequence>,
-    mutation: Mutation,
+    Change { mutation, calendar }: Change,
     recall_pattern: Option<String>,
 ) -> Command {
     let Named { queue, by, revoke, after, .. } = named;
@@ -108,6 +108,7 @@ fn command(
             sequences,
             revoke,
             mutation,
+            calendar,
             producer,
             recall_pattern,
             ..Default::default()
@@ -118,6 +119,7 @@ fn command(
             revoke,
             after,
             mutation,
+            calendar,
             producer,
             recall_pattern,
             ..Default::default()

@@ -10,7 +10,7 @@ use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
 use crate::broker::handlers::mutate::response_of;
-use crate::broker::handlers::publish::result_of;
+use crate::broker::handlers::publish::{result_of, with_due_times};
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
@@ -58,12 +58,14 @@ impl ProducersHandler {
         let reply = permit.read(move |_, store| Machine::producer_reply(store, &id, request.sequence)).await??;
         let outcome = match reply {
             None => None,
-            Some(Reply::Published { results, .. }) => {
+            Some(Reply::Published { results, due_times_ms, .. }) => {
                 let results = results.into_iter().map(|result| v1::PublishResult {
                     original_state: 0,
                     ..result_of(&self.namespace, "", result, true)
                 });
-                Some(Outcome::Published(v1::PublishResponse { results: results.collect() }))
+                Some(Outcome::Published(v1::PublishResponse {
+                    results: with_due_times(results.collect(), &due_times_ms),
+                }))
             }
             Some(Reply::Refused(refusal)) => Some(Outcome::Refusal(refusal.to_string())),
             Some(reply) => Some(Outcome::Mutated(response_of(&self.namespace, "", reply)?)),

@@ -166,7 +166,11 @@ impl PublishHandler {
 
 fn size_of(messages: &[PublishMessage]) -> usize {
     let pattern_bytes = |message: &PublishMessage| message.recall_pattern.as_ref().map_or(0, String::len);
-    messages.iter().map(|message| message.content.size() + pattern_bytes(message) + MESSAGE_BYTES).sum()
+    let calendar_bytes = |message: &PublishMessage| message.calendar.as_ref().map_or(0, |timing| timing.texts_bytes());
+    messages
+        .iter()
+        .map(|message| message.content.size() + pattern_bytes(message) + calendar_bytes(message) + MESSAGE_BYTES)
+        .sum()
 }
 
 fn routing_keys(messages: &[PublishMessage]) -> Vec<String> {
@@ -181,7 +185,7 @@ fn publish_results(
     metrics: &PublishMetrics,
     audit: &CallAudit,
 ) -> Result<Vec<v1::PublishResult>, RequestError> {
-    let Reply::Published { results, duplicate } = accepted(reply)? else {
+    let Reply::Published { results, due_times_ms, duplicate } = accepted(reply)? else {
         return Err(RequestError::UnexpectedReply);
     };
     let results = routing_keys.iter().zip(results).map(|(routing_key, result)| {
@@ -189,11 +193,19 @@ fn publish_results(
         metrics.count(&result);
         result
     });
-    let results: Vec<_> = results.collect();
+    let results = with_due_times(results.collect(), &due_times_ms);
     if !duplicate {
         audit.published(&results);
     }
     Ok(results)
+}
+
+/// Adds the due times that calendars have computed, if there are any.
+pub(super) fn with_due_times(mut results: Vec<v1::PublishResult>, due_times_ms: &[u64]) -> Vec<v1::PublishResult> {
+    for (result, due_ms) in results.iter_mut().zip(due_times_ms) {
+        result.due_at_ms = signed(*due_ms);
+    }
+    results
 }
 
 /// Converts a publish result to its API form. If `repeated` is true, the command is a retry, and `result` comes from

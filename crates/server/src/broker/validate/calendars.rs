@@ -1,9 +1,9 @@
 //! Validation of calendar requests.
 
 use dwell_machine as machine;
-use dwell_machine::limits::{HORIZON_MS, WORKING_DAYS_MAX};
 use dwell_proto::v1;
 
+use super::calendar_timing::working_delay;
 use super::schedules::TIME_ZONE_DEFAULT;
 use super::{Checked, invalid, name, text, time, under, within};
 use crate::broker::error::Invalid;
@@ -70,16 +70,4 @@ pub fn preview_calendar(request: &v1::PreviewCalendarRequest, now_ms: u64) -> Ch
         delay: working_delay(request.working_time_ms, request.working_days)?,
         openings_max: within("next_max", request.next_max.into(), 0, OPENINGS_MAX)? as usize,
     })
-}
-
-/// Validates the fields `working_time_ms` and `working_days`, of which at most one may be set.
-pub(super) fn working_delay(time_ms: i64, days: u32) -> Checked<machine::WorkingDelay> {
-    let time_ms = within("working_time_ms", time_ms, 0, HORIZON_MS)?;
-    within("working_days", days.into(), 0, WORKING_DAYS_MAX.into())?;
-
-    match (time_ms, days) {
-        (_, 0) => Ok(machine::WorkingDelay::TimeMs(time_ms)),
-        (0, _) => Ok(machine::WorkingDelay::Days(days)),
-        _ => invalid("working_days", "cannot be combined with `working_time`; set only one of them"),
-    }
 }

@@ -32,6 +32,9 @@ fn max_wait(max_wait_ms: i64, action: ConflictAction, message: &PublishMessage) 
     if message.due_at_ms != 0 {
         return invalid(FIELD, "cannot be combined with `due_at`; use `delay`");
     }
+    if message.calendar.is_some() {
+        return invalid(FIELD, "cannot be combined with `calendar`, because it could end while the calendar is closed");
+    }
     if max_wait_ms < message.delay_ms {
         let delay = format_duration(message.delay_ms);
         let got = format_duration(max_wait_ms);

@@ -9,6 +9,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::new_time::Visible;
 use dwell_proto::v1::target::By;
 
+use super::calendar_timing::calendar_timing;
 use super::enums::required;
 use super::error_groups::error_group;
 use super::{
@@ -16,6 +17,20 @@ use super::{
     under, within,
 };
 use crate::auth::requirements::probes_content;
+
+/// The change that a request makes to each of its messages.
+#[derive(Debug)]
+pub struct Change {
+    pub mutation: machine::Mutation,
+    /// The calendar that computes the due time of a reschedule.
+    pub calendar: Option<Box<machine::CalendarTiming>>,
+}
+
+impl From<machine::Mutation> for Change {
+    fn from(mutation: machine::Mutation) -> Change {
+        Change { mutation, calendar: None }
+    }
+}
 
 /// A set of messages in one queue, identified by sequence numbers or by a message ID.
 #[derive(Debug, PartialEq)]
@@ -287,15 +302,19 @@ fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
 }
 
 /// Validates the new due time in a reschedule request.
-pub fn new_time(time_given: Option<v1::NewTime>, now_ms: u64) -> Checked<machine::Reschedule> {
+pub fn new_time(time_given: Option<v1::NewTime>, now_ms: u64) -> Checked<Change> {
+    let v1::NewTime { visible, calendar } = time_given.unwrap_or_default();
+    let calendar = under("time.calendar", calendar.map(calendar_timing).transpose())?.map(Box::new);
+
     let mut delay_ms = 0;
     let mut due_at_ms = 0;
-    match time_given.unwrap_or_default().visible {
+    match visible {
         Some(Visible::DelayMs(delay)) => delay_ms = within("time.delay_ms", delay, 0, HORIZON_MS)?,
         Some(Visible::DueAtMs(at)) => due_at_ms = time("time.due_at_ms", at, now_ms)?,
-        None => return invalid("time", "must specify either `delay` or `due_at`"),
+        None if calendar.is_some() => {}
+        None => return invalid("time", "must specify `delay`, `due_at` or `calendar`"),
     }
-    Ok(machine::Reschedule { delay_ms, due_at_ms })
+    Ok(Change { mutation: machine::Mutation::Reschedule(machine::Reschedule { delay_ms, due_at_ms }), calendar })
 }
 
 /// Validates a message lookup, which specifies either a sequence number or a message ID.
@@ -539,8 +558,9 @@ mod tests {
         let with = |visible| {
             new_time(Some(v1::NewTime { visible, calendar: None }), NOW_MS).map_err(|error| error.to_string())
         };
-        assert_eq!(with(Some(Visible::DelayMs(5))).unwrap().delay_ms, 5);
-        assert_eq!(with(None).unwrap_err(), "`time` must specify either `delay` or `due_at`");
+        let delayed = machine::Mutation::Reschedule(machine::Reschedule { delay_ms: 5, due_at_ms: 0 });
+        assert_eq!(with(Some(Visible::DelayMs(5))).unwrap().mutation, delayed);
+        assert_eq!(with(None).unwrap_err(), "`time` must specify `delay`, `due_at` or `calendar`");
         assert_eq!(
             with(Some(Visible::DelayMs(-1))).unwrap_err(),
             "`time.delay_ms` must be between 0 and 10 years (got -1 ms)"

@@ -8,6 +8,7 @@ use dwell_machine::limits::{
 use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
 
+use super::calendar_timing::calendar_timing;
 use super::{
     Checked, Limits, count, header_types, headers, invalid, name, optional_time, priority, size_at_most, text, time,
     within,
@@ -135,7 +136,14 @@ pub(super) fn publish_message(
         on_conflict: None,
         recall_pattern: None,
         user: String::new(),
+        calendar: None,
     };
+    if let Some(given) = message.calendar {
+        if checked.from_x_delay {
+            return invalid("calendar", "cannot be combined with `x-delay`, which depends on the route; use `delay`");
+        }
+        checked.calendar = Some(Box::new(under("calendar", calendar_timing(*given))?));
+    }
     if let Some(given) = message.on_conflict {
         checked.on_conflict = Some(conflict::on_conflict(given, &checked)?);
     }
@@ -300,6 +308,29 @@ mod tests {
         let problem = with("logs", &["a"; 65], "").unwrap_err();
         assert_eq!(problem, "`messages[0].additional_routing_keys` must have at most 64 entries (got 65)");
         assert_eq!(with("logs", &["a"], "q").unwrap().unwrap().queue, "q");
+    }
+
+    #[test]
+    fn a_calendar_needs_a_name_and_excludes_delays_that_could_end_while_it_is_closed() {
+        let office = || v1::CalendarTiming { name: "office".into(), working_days: 1, ..Default::default() };
+        let with = |calendar, message| one(v1::PublishMessage { calendar: Some(Box::new(calendar)), ..message });
+        assert_eq!(with(office(), to_queue()).unwrap().calendar.unwrap().working_days, 1);
+
+        let x_delay = Some(v1::Timing { from_x_delay: true, ..Default::default() });
+        let debounced = v1::PublishMessage {
+            message: Some(v1::Message { message_id: "m".into(), ..Default::default() }),
+            on_conflict: Some(v1::OnConflict { action: v1::ConflictAction::Replace.into(), max_wait_ms: 1000 }),
+            ..to_queue()
+        };
+        for (calendar, message, field) in [
+            (v1::CalendarTiming::default(), to_queue(), "calendar.name"),
+            (v1::CalendarTiming { working_time_ms: 1, ..office() }, to_queue(), "calendar.working_days"),
+            (office(), v1::PublishMessage { timing: x_delay, ..to_queue() }, "calendar"),
+            (office(), debounced, "on_conflict.max_wait_ms"),
+        ] {
+            let problem = with(calendar, message).unwrap_err();
+            assert!(problem.starts_with(&format!("`messages[0].{field}`")), "{problem}");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dwell_machine::{Batch, Command, Machine, MemoryStore, Mutation, TimeZoneDatabase};
+use dwell_machine::{Batch, Command, Machine, MemoryStore, TimeZoneDatabase};
 use dwell_proto::externalscaler::ScaledObjectRef;
 use dwell_proto::request::{RequestError, decode};
 use dwell_proto::v1;
@@ -97,7 +97,8 @@ fn as_bind(bytes: Bytes) -> Result<Option<Command>, Refused> {
 
 fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleRequest>(bytes)?;
-    let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
+    let super::Change { mutation, calendar } = new_time(request.time, NOW_MS)?;
+    let mutation = Some(mutation);
     let Named { queue, by, revoke, after, .. } = target(request.target)?;
     let producer = super::producer(request.producer)?;
     Ok(Some(match by {
@@ -107,6 +108,7 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
             revoke,
             mutation,
             producer,
+            calendar,
             recall_pattern: None,
             ..Default::default()
         }),
@@ -117,6 +119,7 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
             after,
             mutation,
             producer,
+            calendar,
             recall_pattern: None,
             ..Default::default()
         }),
@@ -125,7 +128,7 @@ fn as_reschedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
 
 fn as_reschedule_matching(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::RescheduleMatchingRequest>(bytes)?;
-    let mutation = Some(Mutation::Reschedule(new_time(request.time, NOW_MS)?));
+    let mutation = Some(new_time(request.time, NOW_MS)?.mutation);
     let Selected { scope, filter, revoke, dry_run, .. } = selection(request.selection, NOW_MS)?;
     let super::Scope::Queue(queue) = scope else { return Ok(None) };
     let command = dwell_machine::MutateMatching {

@@ -85,6 +85,12 @@ fn recurring(message: machine::PublishMessage) -> Checked<machine::PublishMessag
     if message.on_conflict.is_some() {
         return invalid("on_conflict", "must not be set in a schedule; use the schedule's overlap policy instead");
     }
+    if message.calendar.is_some() {
+        return invalid(
+            "calendar",
+            "must not be set in a schedule's message; set the schedule's own `calendar` instead",
+        );
+    }
     if let Some(routing_override) = &message.routing_override {
         let field = if routing_override.queue.is_empty() { "additional_routing_keys" } else { "queue" };
         return invalid(field, "must not be set in a schedule; bind the target queues to its exchange instead");

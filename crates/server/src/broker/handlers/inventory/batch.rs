@@ -130,7 +130,7 @@ impl InventoryHandler {
         let (audit, verdict, target, producer, mutation) = match mutation.request {
             Some(Request::Recall(request)) => {
                 let (audit, verdict) = authorize(call, &request);
-                (audit, verdict, request.target, request.producer, Ok(Mutation::Recall(Recall {})))
+                (audit, verdict, request.target, request.producer, Ok(Mutation::Recall(Recall {}).into()))
             }
             Some(Request::Reschedule(request)) => {
                 let (audit, verdict) = authorize(call, &request);

@@ -106,8 +106,8 @@ fn message_of(message: PublishMessage) -> v1::PublishMessage {
         unique: message.unique,
         independent: message.independent,
         group: message.group,
-        calendar: None,
         // Schedules do not support these fields.
+        calendar: None,
         additional_routing_keys: Vec::new(),
         queue: String::new(),
         on_conflict: None,
