@@ -3,6 +3,7 @@
 pub mod celery_delay;
 pub mod delay;
 mod job_headers;
+pub mod calendar_headers;
 pub mod inbound;
 mod deaths;
 pub mod outbound;

@@ -10,6 +10,7 @@ pub mod password;
 mod global;
 mod node;
 pub mod message;
+pub mod calendar_timing;
 pub mod filter;
 pub mod target;
 pub mod settle;

@@ -4,6 +4,7 @@ mod openapi;
 mod common;
 mod idempotency;
 mod message;
+mod calendar_timing;
 mod new_message;
 mod publish;
 mod leases;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::error::Error;
+use crate::schema::VERSION;
 use crate::session::{Session, Statement};
 
 /// The time after its last renewal at which another relay can take a lease over.
@@ -49,7 +50,9 @@ impl Lease {
 
     /// Returns a statement that aborts its transaction if the lease has been lost, or the journal is not at `sequence`.
     pub fn fence(&self, sequence: Option<u64>) -> Statement {
-        Statement::new("SELECT outbox_fence($1, $2)::text").bind(self.id()).bind(sequence.map(u64::cast_signed))
+        Statement::new(format!("SELECT outbox_fence($1, $2, {VERSION})::text"))
+            .bind(self.id())
+            .bind(sequence.map(u64::cast_signed))
     }
 
     async fn set_expiry(&self, session: &Session, expiry: &str) -> Result<(), Error> {

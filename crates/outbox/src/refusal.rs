@@ -35,6 +35,8 @@ impl Refusal {
             | ErrorReason::QueueFull
             | ErrorReason::QueueOwned
             | ErrorReason::InDelayQueue
+            // Waiting for a calendar would hold up the rows of the same destination that do not need it.
+            | ErrorReason::CalendarNotFound
             | ErrorReason::ExchangeInternal => Some(Refusal::SomeRows),
             ErrorReason::PermissionDenied | ErrorReason::QueueNotFound | ErrorReason::ExchangeNotFound => {
                 Some(Refusal::Lacking)
@@ -60,9 +62,12 @@ impl Culprits<'_> {
     pub async fn find(&self, error: &Error, rows: &[&Row]) -> Result<BTreeMap<i64, Error>, Error> {
         let named = |key: &str| error.failure().and_then(|failure| failure.metadata.get(key));
         Ok(match error.reason() {
-            Some(ErrorReason::InvalidField | ErrorReason::InvalidRequest | ErrorReason::PermissionDenied) => {
-                self.invalid_or_forbidden(rows).await?
-            }
+            Some(
+                ErrorReason::InvalidField
+                | ErrorReason::InvalidRequest
+                | ErrorReason::CalendarNotFound
+                | ErrorReason::PermissionDenied,
+            ) => self.invalid_or_forbidden(rows).await?,
             Some(ErrorReason::QueueNotFound) => {
                 let mut missing = self.missing_queues(rows).await;
                 missing.extend(named("queue").map(|queue| (queue, error.clone())));
@@ -121,8 +126,12 @@ pub(crate) async fn dry_run(
     // The producer never has this position, so the request has no effect even if a restore frees its number.
     let producer = ProducerSequence { previous_position: "dry run".into(), ..used.clone() };
     let error = match client.send_sequenced(producer, request).await {
-        // A message that cannot be pushed is refused by the state machine.
-        Ok(SequencedOutcome::Refused(error)) if error.reason() == Some(ErrorReason::InvalidRequest) => error,
+        // The state machine refuses a message that cannot be pushed, or whose calendar gives it no due time.
+        Ok(SequencedOutcome::Refused(error))
+            if matches!(error.reason(), Some(ErrorReason::InvalidRequest | ErrorReason::CalendarNotFound)) =>
+        {
+            error
+        }
         Ok(_) => return Ok(None),
         Err(error) => error,
     };

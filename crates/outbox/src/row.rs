@@ -12,7 +12,7 @@ pub(crate) enum Action {
     #[default]
     Publish,
     Recall,
-    Reschedule(Due),
+    Reschedule,
 }
 
 /// A due time, in milliseconds since the Unix epoch.
@@ -42,6 +42,7 @@ pub(crate) struct Row {
     pub routing_key: String,
     pub message: v1::Message,
     pub due: Option<Due>,
+    pub calendar: Option<v1::CalendarTiming>,
     pub group: String,
     pub dedupe_id: String,
     pub on_conflict: Option<ConflictAction>,
@@ -57,10 +58,19 @@ impl Row {
         let time = |name: &str| columns.try_get::<_, Option<f64>>(name).map(|time| time.map(|ms| ms.ceil() as i64));
         let id = columns.try_get("id")?;
         let due = time("delayed_until")?.map(Due::AfterDelay).or(time("due_at")?.map(Due::At));
-        let action = match (columns.try_get("action")?, due) {
-            ("publish", _) => Action::Publish,
-            ("recall", _) => Action::Recall,
-            ("reschedule", Some(due)) => Action::Reschedule(due),
+        let calendar = match columns.try_get::<_, Option<String>>("calendar")? {
+            Some(name) => Some(v1::CalendarTiming {
+                name,
+                time_zone: text("time_zone")?,
+                working_time_ms: time("working_time")?.unwrap_or_default(),
+                working_days: columns.try_get::<_, Option<i32>>("working_days")?.unwrap_or_default().unsigned_abs(),
+            }),
+            None => None,
+        };
+        let action = match columns.try_get::<_, &str>("action")? {
+            "publish" => Action::Publish,
+            "recall" => Action::Recall,
+            "reschedule" if due.is_some() || calendar.is_some() => Action::Reschedule,
             _ => return Err(Error::Unchecked(id)),
         };
         let headers = columns.try_get::<_, Option<Vec<&str>>>("headers")?.unwrap_or_default();
@@ -79,6 +89,7 @@ impl Row {
                 ..Default::default()
             },
             due,
+            calendar,
             group: text("group_key")?,
             dedupe_id: text("dedupe_id")?,
             on_conflict: columns.try_get::<_, Option<&str>>("on_conflict")?.and_then(ConflictAction::from_public_name),
@@ -88,7 +99,7 @@ impl Row {
     }
 
     pub fn is_mutation(&self) -> bool {
-        matches!(self.action, Action::Recall | Action::Reschedule(_))
+        matches!(self.action, Action::Recall | Action::Reschedule)
     }
 
     /// Returns the destination as the column `waits_for` names it. Later rows for it wait too, by `outbox_mark_blocked`.
@@ -131,6 +142,7 @@ impl Row {
             routing_key: self.queue.as_ref().unwrap_or(&self.routing_key).clone(),
             message: Some(self.message.clone()),
             timing: Some(v1::Timing { visible, ttl_ms: self.ttl_ms, ..Default::default() }),
+            calendar: self.calendar.clone().map(Box::new),
             group: self.group.clone(),
             dedupe_id: self.dedupe_id.clone(),
             on_conflict: self.on_conflict.map(|action| v1::OnConflict { action: action.into(), max_wait_ms: 0 }),
@@ -142,10 +154,16 @@ impl Row {
     pub fn to_mutation(&self, clock_offset_ms: i64) -> SequencedRequest {
         let target = Target::message_id(self.queue.clone().unwrap_or_default(), &self.message.message_id);
         match self.action {
-            Action::Reschedule(due) => {
-                SequencedRequest::Reschedule(target, NewTime::due_at_ms(due.cluster_time_ms(clock_offset_ms)))
-            }
+            Action::Reschedule => SequencedRequest::Reschedule(target, self.new_time(clock_offset_ms)),
             _ => SequencedRequest::Recall(target),
+        }
+    }
+
+    fn new_time(&self, clock_offset_ms: i64) -> NewTime {
+        let time = self.due.map_or_else(NewTime::now, |due| NewTime::due_at_ms(due.cluster_time_ms(clock_offset_ms)));
+        match &self.calendar {
+            Some(calendar) => time.calendar(calendar.clone()),
+            None => time,
         }
     }
 }

@@ -6,16 +6,17 @@ use crate::database::Database;
 use crate::error::{Error, SUPERSEDED};
 
 /// The value of `outbox_version()`. Any change to the SQL that [`Schema::sql`] returns must raise it.
-pub(crate) const VERSION: i32 = 2;
+pub(crate) const VERSION: i32 = 3;
 
 /// The columns that an application can set.
 pub(crate) const COLUMNS: &str = "id, created_at, action, queue, message_id, delay, due_at,
-        exchange, routing_key, body, headers, content_type, priority, group_key, dedupe_id, on_conflict, ttl";
+        exchange, routing_key, body, headers, content_type, priority, group_key, dedupe_id, on_conflict, ttl,
+        calendar, time_zone, working_time, working_days";
 
 /// An expression for the reason why a row with those columns is invalid.
 const PROBLEM: &str = "{schema}.outbox_problem(
         created_at, action, queue, message_id, delay, due_at, exchange, routing_key, octet_length(body), headers,
-        content_type, priority, group_key, dedupe_id, on_conflict, ttl
+        content_type, priority, group_key, dedupe_id, on_conflict, ttl, calendar, time_zone, working_time, working_days
     )";
 
 /// The name of the PostgreSQL schema that holds an outbox.

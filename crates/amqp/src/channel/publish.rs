@@ -1,6 +1,6 @@
 //! Handlers for `basic.publish` and transactions.
 
-use dwell_client::Error;
+use dwell_client::{Error, ErrorReason};
 use futures::FutureExt as _;
 
 use super::confirms::PublishInfo;
@@ -162,6 +162,8 @@ impl Channel {
                 // that it can reconnect with new ones.
                 | Error::Unauthenticated(_)),
             ) => Err(error.into()),
+            // A nack would not tell the publisher that it must correct the message.
+            Err(error) if error.reason() == Some(ErrorReason::CalendarNotFound) => Err(error.into()),
             Err(error) if info.number > 0 && !error.is_namespace_not_found() => Ok(false),
             // Without publisher confirms, closing with an error is the only way to notify the client that the message
             // may be lost.

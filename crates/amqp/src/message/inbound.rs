@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use dwell_client::{HeaderType, Message, PublishMessage};
 use dwell_proto::api::reserved_headers;
 
+use super::calendar_headers;
 use super::delay::{DELAYS, Delay, X_DELAY, relative_ms, x_delay_ms};
 use super::job_headers::JobHeaders;
 use crate::arguments::reader::{DURATION_MS_MAX, ZERO_TTL};
@@ -26,9 +27,9 @@ type NativeHeaders = (BTreeMap<String, String>, BTreeMap<String, i32>);
 
 /// Converts AMQP content published by `user` to a Dwell message.
 ///
-/// The AMQP properties are stored verbatim, except for the headers that [`JobHeaders::take`] removes. Properties that
-/// have a Dwell equivalent are also copied to the message's native fields, so that they can be used to route, find and
-/// recall the message.
+/// The AMQP properties are stored verbatim, except for the headers that [`JobHeaders::take`] and
+/// [`calendar_headers::take`] remove. Properties that have a Dwell equivalent are also copied to the message's native
+/// fields, so that they can be used to route, find and recall the message.
 ///
 /// # Errors
 ///
@@ -50,8 +51,13 @@ pub fn message(
         Some(headers) => Delay::requested_by(headers)?,
         None => None,
     };
+    let calendar = calendar_headers::take(&mut content.properties)?;
     let job_headers = JobHeaders::take(&mut content.properties, delay)?;
     let publication = job_headers.apply_to(publication(routing_key, content, delay)?).exchange(exchange).independent();
+    let publication = match calendar {
+        Some(calendar) => publication.calendar(calendar),
+        None => publication,
+    };
     Ok(publication.additional_routing_keys(additional_keys))
 }
 

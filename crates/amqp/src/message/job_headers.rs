@@ -113,7 +113,7 @@ fn max_wait(value: &Value, action: Option<ConflictAction>, delay: Option<Delay>)
     }
 }
 
-fn text<'a>(name: &str, value: &'a Value) -> Result<&'a str, Failure> {
+pub(super) fn text<'a>(name: &str, value: &'a Value) -> Result<&'a str, Failure> {
     match value {
         Value::Text(text) | Value::Bytes(text) => {
             std::str::from_utf8(text).map_err(|_| invalid_header(name, "must be UTF-8"))

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dwell_client::{Client, Error, Filter, NewTime, Selection, Target};
+use dwell_proto::api::reserved_headers::{CALENDAR, CALENDAR_TIMING};
 use futures::StreamExt as _;
 
 use super::outcome::{Outcome, Tally};
@@ -10,6 +11,7 @@ use crate::arguments::reader::is_extension;
 use crate::codec::{Table, Value};
 use crate::error::Failure;
 use crate::headers::{invalid_header, to_header, typed_text};
+use crate::message::calendar_headers;
 use crate::message::delay::{DELAYS, DUE_TIMES, Delay, X_DELAY};
 
 /// The ID to select. This is not the `message_id` property, because frameworks generate one for every publish.
@@ -80,8 +82,8 @@ impl Request {
 
 async fn run_by_id(client: &Client, mut target: Target, time: Option<NewTime>, tally: &mut Tally) -> Result<(), Error> {
     loop {
-        let page = match time {
-            Some(time) => client.reschedule(target.clone(), time).await?,
+        let page = match &time {
+            Some(time) => client.reschedule(target.clone(), time.clone()).await?,
             None => client.recall(target.clone()).await?,
         };
         tally.add(&page);
@@ -123,6 +125,7 @@ fn check_names(operation: Operation, headers: &Table) -> Result<(), Failure> {
         let is_allowed = match &*name {
             MESSAGE_ID | MATCH | REVOKE => true,
             name if DELAYS.contains(&name) || DUE_TIMES.contains(&name) => operation == Operation::Reschedule,
+            name if CALENDAR_TIMING.contains(&name) => operation == Operation::Reschedule,
             name => name != X_DELAY && !is_extension(name),
         };
         if !is_allowed {
@@ -159,12 +162,21 @@ fn messages(queue: &str, headers: &Table) -> Result<Messages, Failure> {
 
 fn new_time(headers: &Table) -> Result<NewTime, Failure> {
     let has_delay = DELAYS.into_iter().filter_map(|name| headers.get(name)).any(|value| value != Value::Nothing);
-    match Delay::requested_by(headers)? {
-        Some(Delay::After(delay_ms)) => Ok(NewTime::delay(Duration::from_millis(delay_ms.cast_unsigned()))),
-        Some(Delay::Until(at_ms)) => Ok(NewTime::due_at_ms(at_ms)),
-        _ if has_delay => Ok(NewTime::delay(Duration::ZERO)),
-        _ => Err(Failure::precondition(format!("a reschedule needs the header '{}' or '{}'", DELAYS[0], DUE_TIMES[0]))),
-    }
+    let calendar = calendar_headers::read(headers)?;
+    let time = match Delay::requested_by(headers)? {
+        Some(Delay::After(delay_ms)) => NewTime::delay(Duration::from_millis(delay_ms.cast_unsigned())),
+        Some(Delay::Until(at_ms)) => NewTime::due_at_ms(at_ms),
+        _ if has_delay || calendar.is_some() => NewTime::now(),
+        _ => {
+            let reason = format!("a reschedule needs the header '{}', '{}' or '{CALENDAR}'", DELAYS[0], DUE_TIMES[0]);
+            return Err(Failure::precondition(reason));
+        }
+    };
+
+    Ok(match calendar {
+        Some(calendar) => time.calendar(calendar),
+        None => time,
+    })
 }
 
 #[cfg(test)]
@@ -184,6 +196,7 @@ mod tests {
             (Recall, with_id(REVOKE, Value::Integer(2)), REVOKE),
             (Recall, with_id("x-dwell-dry-run", Value::Bool(true)), "x-dwell-dry-run"),
             (Recall, with_id(DELAYS[1], Value::Integer(5)), DELAYS[1]),
+            (Recall, with_id(CALENDAR, Value::Text("office".into())), CALENDAR),
             (Reschedule, with_id(X_DELAY, Value::Integer(5)), X_DELAY),
             (Reschedule, with_id(DELAYS[0], Value::Nothing), DELAYS[0]),
             (Reschedule, with_id(DUE_TIMES[0], Value::Integer(0)), DUE_TIMES[0]),

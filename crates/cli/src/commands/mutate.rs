@@ -21,6 +21,7 @@ use self::progress::{check_complete, received, report};
 use self::remedy::Invocation;
 use self::scope::{FilterArguments, ScopeArguments};
 use self::verb::Verb;
+use crate::arguments::calendar_timing::CalendarTimingArguments;
 use crate::arguments::{ConfirmArguments, GlobalArguments, LocalZone, Time, target};
 use crate::errors::received::Received;
 use crate::output::render::{handle_text, value_name};
@@ -109,6 +110,8 @@ pub struct RescheduleArguments {
     selector: SelectorArguments,
     #[command(flatten)]
     time: TimeArguments,
+    #[command(flatten)]
+    calendar: CalendarTimingArguments,
 }
 
 #[derive(Debug, Args)]
@@ -138,10 +141,10 @@ pub struct MoveArguments {
 }
 
 #[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
 struct TimeArguments {
     /// Deliver after this duration, measured from now
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, allow_hyphen_values = true)]
+    #[arg(required_unless_present_any = ["due_at", "calendar"], conflicts_with = "due_at")]
     delay: Option<Duration>,
     /// Due time, such as "2030-01-01 09:00 Europe/Berlin", 2030-01-01T08:00:00Z or Unix milliseconds
     ///
@@ -183,7 +186,7 @@ impl SelectorArguments {
         Ok(Selector::Named(self.revoking(Target::sequences(queue, sequences), Target::revoke)))
     }
 
-    fn invocation(&self, global: &GlobalArguments, change: Change) -> anyhow::Result<Invocation> {
+    fn invocation(&self, global: &GlobalArguments, change: Change<'_>) -> anyhow::Result<Invocation> {
         Ok(Invocation {
             verb: change.verb(),
             namespace: global.namespace().to_owned(),
@@ -212,7 +215,9 @@ pub async fn expire(global: &GlobalArguments, arguments: SelectorArguments) -> a
 }
 
 pub async fn reschedule(global: &GlobalArguments, arguments: RescheduleArguments) -> anyhow::Result<()> {
-    run(global, &arguments.selector, Change::Reschedule(arguments.time.time(global.zone())?)).await
+    let time = arguments.time.time(global.zone())?;
+    let calendar = arguments.calendar.timing(global.zone());
+    run(global, &arguments.selector, Change::Reschedule(time, calendar.as_ref())).await
 }
 
 pub async fn retry(global: &GlobalArguments, arguments: RetryArguments) -> anyhow::Result<()> {
@@ -279,7 +284,7 @@ pub async fn move_messages(global: &GlobalArguments, arguments: MoveArguments) -
     Ok(())
 }
 
-async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Change) -> anyhow::Result<()> {
+async fn run(global: &GlobalArguments, arguments: &SelectorArguments, change: Change<'_>) -> anyhow::Result<()> {
     let invocation = arguments.invocation(global, change)?;
     let mutation = apply(global, arguments, &invocation, change);
     delayed::guard(global, &invocation, &arguments.scope, &arguments.filter, arguments.dry_run, mutation).await
@@ -289,7 +294,7 @@ async fn apply(
     global: &GlobalArguments,
     arguments: &SelectorArguments,
     invocation: &Invocation,
-    change: Change,
+    change: Change<'_>,
 ) -> anyhow::Result<()> {
     let selector = arguments.selector(global.namespace(), global.zone())?;
     let client = global.client()?;
@@ -331,7 +336,7 @@ async fn mutate_named(
     format: OutputFormat,
     client: &Client,
     mut target: Target,
-    change: Change,
+    change: Change<'_>,
 ) -> anyhow::Result<Vec<MutationResult>> {
     let mut results = Vec::new();
     loop {
@@ -345,7 +350,10 @@ async fn mutate_named(
         for mutated in &mutation.mutated {
             let due = match (change, mutated.outcome) {
                 (_, MutationOutcome::Done) if shared.is_some() => shared,
-                (Change::Reschedule(time), MutationOutcome::Done | MutationOutcome::Revoked) => {
+                (Change::Reschedule(_, Some(_)), MutationOutcome::Done | MutationOutcome::Revoked) => {
+                    mutation.due_at_ms.map(DueTime::exact)
+                }
+                (Change::Reschedule(time, None), MutationOutcome::Done | MutationOutcome::Revoked) => {
                     time.read_back(client, mutated).await
                 }
                 _ => None,
@@ -397,11 +405,11 @@ async fn mutate_matching(
     format: OutputFormat,
     client: &Client,
     selection: Selection,
-    change: Change,
+    change: Change<'_>,
     dry_run: bool,
 ) -> anyhow::Result<MutationProgress> {
     let due = match change {
-        Change::Reschedule(time) => time.predict(client).await,
+        Change::Reschedule(time, None) => time.predict(client).await,
         _ => None,
     };
     let steps = change.matching(client, selection).await?;
@@ -540,6 +548,8 @@ mod tests {
             |line: &str| TestCommand::try_parse_from(["line", "q", "7"].into_iter().chain(line.split_whitespace()));
         assert!(parse("").is_err());
         assert!(parse("--delay 1s --due-at 5").is_err());
+        assert!(parse("--delay 1s --working-days 1").is_err());
+        assert!(parse("--calendar office --working-days 1").is_ok());
         assert_eq!(
             parse("--due-at 5").unwrap().reschedule.time.time(LocalZone::default()).unwrap(),
             Requested::DueAt(5)

@@ -10,12 +10,13 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
 use dwell_client::{
-    Client, Confirm, ConflictAction, Error, MessageState, PublishMessage, PublishOutcome, Published, Publisher,
-    PublisherOptions,
+    CalendarTiming, Client, Confirm, ConflictAction, Error, MessageState, PublishMessage, PublishOutcome, Published,
+    Publisher, PublisherOptions,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
+use crate::arguments::calendar_timing::CalendarTimingArguments;
 use crate::arguments::message::{BodyArguments, MessageArguments};
 use crate::arguments::{GlobalArguments, SetIfSome as _, Time, one_of};
 use crate::output::render::value_name;
@@ -53,6 +54,8 @@ pub struct PublishArguments {
     #[arg(long, visible_alias = "at", value_name = "TIME", allow_hyphen_values = true)]
     #[arg(conflicts_with = "delay")]
     due_at: Option<Time>,
+    #[command(flatten)]
+    calendar: CalendarTimingArguments,
     /// Expire the message at this time, which must be after its due time
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     expires_at: Option<Time>,
@@ -64,7 +67,7 @@ pub struct PublishArguments {
     on_conflict: Option<ConflictAction>,
     /// Maximum time after the first publish that replacements can postpone the message (at least --delay)
     #[arg(long, value_name = "DURATION", value_parser = parse_max_wait)]
-    #[arg(requires = "on_conflict", conflicts_with = "due_at")]
+    #[arg(requires = "on_conflict", conflicts_with_all = ["due_at", "calendar"])]
     max_wait: Option<Duration>,
 }
 
@@ -84,6 +87,7 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
         client,
         arguments: &arguments,
         due_at_ms: global.zone().resolve_optional(arguments.due_at)?,
+        calendar: arguments.calendar.timing(global.zone()),
         expires_at_ms: global.zone().resolve_optional(arguments.expires_at)?,
         output: global.output,
         is_large: body.as_ref().is_some_and(|body| body.len() > LOOKUP_BYTES_MAX),
@@ -115,6 +119,7 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
 struct Run<'a> {
     arguments: &'a PublishArguments,
     due_at_ms: Option<i64>,
+    calendar: Option<CalendarTiming>,
     expires_at_ms: Option<i64>,
     client: Client,
     publisher: Publisher,
@@ -140,6 +145,7 @@ impl Run<'_> {
         message
             .message(queue.as_deref(), body)
             .set_if_some(self.due_at_ms, PublishMessage::due_at_ms)
+            .set_if_some(self.calendar.clone(), PublishMessage::calendar)
             .set_if_some(self.expires_at_ms, PublishMessage::expires_at_ms)
             .set_if_some(*on_conflict, PublishMessage::on_conflict)
             .set_if_some(*max_wait, PublishMessage::max_wait)
@@ -200,12 +206,15 @@ impl Run<'_> {
 
     /// Returns the due time of a message that was just confirmed, or `None` if it is not known to be delayed.
     ///
-    /// A confirm has a due time only with `--on-conflict`. Otherwise, the first message is read back, because the
-    /// cluster's clock and the queue's default delay determine the time. The requested time is used for later messages,
-    /// and if the message is large or cannot be read.
+    /// A confirm has a due time only with `--on-conflict` or `--calendar`. Otherwise, the first message is read back,
+    /// because the cluster's clock and the queue's default delay determine the time. The requested time is used for
+    /// later messages, and if the message is large or cannot be read.
     async fn due_at_ms(&self, published: &Published) -> Option<i64> {
         if let Some(conflict) = published.conflict {
             return Some(conflict.due_at_ms);
+        }
+        if published.due_at_ms.is_some() {
+            return published.due_at_ms;
         }
         let requested = self.requested_due_at_ms();
         if self.stored == 0
@@ -233,6 +242,7 @@ impl Run<'_> {
         for outcome in outcomes {
             let due_at_ms = match &outcome {
                 PublishOutcome::Stored(published) => self.due_at_ms(published).await,
+                PublishOutcome::Duplicate(published) => published.due_at_ms,
                 _ => None,
             };
             if self.output == OutputFormat::Json {

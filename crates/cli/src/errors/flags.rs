@@ -9,6 +9,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("backoff.cap_ms", "--backoff-cap"),
     ("backoff.jitter_percent", "--backoff-jitter-percent"),
     ("body", "--file"),
+    ("calendar.name", "--calendar"),
     ("calendar_interval.days", "--every"),
     ("calendar_interval.months", "--every"),
     ("cron.expression", "--cron"),

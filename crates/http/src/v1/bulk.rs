@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::calendar_timing::CalendarTiming;
 use super::message::MessageState;
 use super::mutations::new_time;
 use super::ndjson::{self, Line};
@@ -159,7 +160,7 @@ async fn bulk_recall(
     run(&caller, &headers, v1::RecallMatchingRequest { selection }).await
 }
 
-/// The fields of a `Selection` except `forget_history`, and either `delay` or `due_at`.
+/// The fields of a `Selection` except `forget_history`, and the new time: `delay` or `due_at`, a `calendar`, or both.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct BulkReschedule {
@@ -173,6 +174,7 @@ struct BulkReschedule {
     dry_run: bool,
     delay: Option<Duration>,
     due_at: Option<Timestamp>,
+    calendar: Option<CalendarTiming>,
 }
 
 /// Reschedule matching messages
@@ -188,9 +190,9 @@ async fn bulk_reschedule(
     headers: HeaderMap,
     Json(body): Json<BulkReschedule>,
 ) -> Result<Response> {
-    let BulkReschedule { filter, handles, all, revoke, dry_run, delay, due_at } = body;
+    let BulkReschedule { filter, handles, all, revoke, dry_run, delay, due_at, calendar } = body;
     let selection = Some(Selection { filter, handles, all, revoke, dry_run, forget_history: false }.in_queue(queue)?);
-    let time = Some(new_time(delay, due_at)?);
+    let time = Some(new_time(delay, due_at, calendar)?);
     run(&caller, &headers, v1::RescheduleMatchingRequest { selection, time }).await
 }
 
@@ -353,6 +355,9 @@ struct Progress {
     queues_denied: u64,
     /// True if matches may have been missed, because messages moved between queues or were replaced meanwhile.
     may_be_incomplete: bool,
+    /// The due time that `calendar` resulted in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_at: Option<Timestamp>,
     /// The error that ended a streamed operation. One more batch may have been applied than the counts show.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Problem>,
@@ -386,6 +391,7 @@ impl Line<v1::MutationProgress> for Progress {
                 not_found: update.not_found,
                 queues_denied: update.queues_denied,
                 may_be_incomplete: update.may_be_incomplete,
+                due_at: Timestamp::nonzero(update.due_at_ms),
                 error: None,
             },
             Ok(None) => Progress { error: Some(Problem::outcome_unknown("the operation was interrupted")), ..self },

@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::calendar_timing::CalendarTiming;
 use super::idempotency::IdempotencyKey;
 use crate::caller::Caller;
 use crate::extract::{Json, Path};
@@ -59,7 +60,7 @@ impl Target {
     }
 }
 
-/// The fields of a `Target` except `forget_history`, and either `delay` or `due_at`.
+/// The fields of a `Target` except `forget_history`, and the new time: `delay` or `due_at`, a `calendar`, or both.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Reschedule {
@@ -73,14 +74,22 @@ struct Reschedule {
     /// The time from now until the messages are due. `0s` makes them ready immediately.
     delay: Option<Duration>,
     due_at: Option<Timestamp>,
+    calendar: Option<CalendarTiming>,
 }
 
-pub fn new_time(delay: Option<Duration>, due_at: Option<Timestamp>) -> Result<v1::NewTime> {
-    match (delay, due_at) {
-        (Some(delay), None) => Ok(v1::NewTime { visible: Some(Visible::DelayMs(delay.ms())), calendar: None }),
-        (None, Some(due_at)) => Ok(v1::NewTime { visible: Some(Visible::DueAtMs(due_at.ms())), calendar: None }),
-        _ => Err(Problem::invalid("set either `delay` or `due_at`")),
-    }
+pub fn new_time(
+    delay: Option<Duration>,
+    due_at: Option<Timestamp>,
+    calendar: Option<CalendarTiming>,
+) -> Result<v1::NewTime> {
+    let visible = match (delay, due_at) {
+        (Some(delay), None) => Some(Visible::DelayMs(delay.ms())),
+        (None, Some(due_at)) => Some(Visible::DueAtMs(due_at.ms())),
+        (None, None) if calendar.is_some() => None,
+        (None, None) => return Err(Problem::invalid("set `delay`, `due_at` or `calendar`")),
+        (Some(_), Some(_)) => return Err(Problem::invalid("set either `delay` or `due_at`, not both")),
+    };
+    Ok(v1::NewTime { visible, calendar: calendar.map(Into::into) })
 }
 
 proto_enum! {
@@ -99,6 +108,9 @@ struct Mutated {
     has_more: bool,
     /// True if this is the stored response to an earlier request with the same idempotency key.
     duplicate: bool,
+    /// The due time that `calendar` resulted in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_at: Option<Timestamp>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -116,7 +128,12 @@ fn mutated(response: v1::MutationResponse) -> Json<Mutated> {
         outcome: MutationOutcome::from_proto(result.outcome),
         holding_queue: present(result.holding_queue),
     });
-    Json(Mutated { results: results.collect(), has_more: response.has_more, duplicate: response.duplicate })
+    Json(Mutated {
+        results: results.collect(),
+        has_more: response.has_more,
+        duplicate: response.duplicate,
+        due_at: Timestamp::nonzero(response.due_at_ms),
+    })
 }
 
 /// Recall messages
@@ -150,9 +167,9 @@ async fn reschedule(
     key: IdempotencyKey,
     Json(body): Json<Reschedule>,
 ) -> Result<Json<Mutated>> {
-    let Reschedule { id, sequences, revoke, after, delay, due_at } = body;
+    let Reschedule { id, sequences, revoke, after, delay, due_at, calendar } = body;
     let target = Some(Target { id, sequences, revoke, after, forget_history: false }.in_queue(queue)?);
-    let time = Some(new_time(delay, due_at)?);
+    let time = Some(new_time(delay, due_at, calendar)?);
     let request = |producer| v1::RescheduleRequest { target, time, producer };
     key.write(&caller, request, |_| false).await.map(mutated)
 }

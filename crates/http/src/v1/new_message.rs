@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
+use super::calendar_timing::CalendarTiming;
 use super::message::Encoding;
 use crate::json::{Duration, Headers, ProtoEnum as _, Timestamp, present, proto_enum, string};
 use crate::problem::{Problem, Result};
@@ -43,6 +44,8 @@ pub struct NewMessage {
     delay: Option<Duration>,
     /// The due time, instead of `delay`. A time in the past makes the message ready immediately.
     due_at: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    calendar: Option<CalendarTiming>,
     /// The time to live, measured from the due time.
     ttl: Option<Duration>,
     expires_at: Option<Timestamp>,
@@ -123,6 +126,7 @@ impl TryFrom<NewMessage> for v1::PublishMessage {
                 ..Default::default()
             }),
             timing: Some(v1::Timing { visible, ttl_ms, expires_at_ms, ..Default::default() }),
+            calendar: new.calendar.map(|timing| Box::new(timing.into())),
             group: new.group.unwrap_or_default(),
             dedupe_id: new.dedupe_id.unwrap_or_default(),
             unique: new.unique.unwrap_or_default(),
@@ -156,6 +160,8 @@ impl From<v1::PublishMessage> for NewMessage {
             id: present(content.message_id),
             delay,
             due_at,
+            // Only the messages of schedules are converted in this direction.
+            calendar: None,
             ttl: timing.ttl_ms.map(Duration),
             expires_at: timing.expires_at_ms.map(Timestamp),
             priority: present(content.priority),

@@ -13,7 +13,7 @@ use super::idempotency::IdempotencyKey;
 use super::new_message::NewMessage;
 use crate::caller::Caller;
 use crate::extract::{Json, JsonBody, Path};
-use crate::json::{ProtoEnum as _, proto_enum};
+use crate::json::{ProtoEnum as _, Timestamp, proto_enum};
 use crate::problem::{ErrorCode, Problem, Result};
 use crate::state::AppState;
 
@@ -40,6 +40,9 @@ struct Published {
     outcome: Option<PublishOutcome>,
     /// True if an earlier request with the same idempotency key or `dedupe_id` stored the message.
     duplicate: bool,
+    /// The due time that `calendar` resulted in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due_at: Option<Timestamp>,
     /// The message's location in each destination queue on which the user has a permission.
     copies: Vec<PublishedCopy>,
     /// For a rejected message, what fills the queue, its limit and the remedy. Omitted if the user may not see the queue.
@@ -70,7 +73,8 @@ impl Published {
             });
         let outcome = PublishOutcome::from_proto(result.outcome);
         let explanation = Some(result.explanation).filter(|text| !text.is_empty());
-        Published { outcome, duplicate: result.duplicate, copies: copies.collect(), explanation }
+        let due_at = Timestamp::nonzero(result.due_at_ms);
+        Published { outcome, duplicate: result.duplicate, due_at, copies: copies.collect(), explanation }
     }
 }
 

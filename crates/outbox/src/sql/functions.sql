@@ -56,7 +56,8 @@ END $$;
 CREATE OR REPLACE FUNCTION {schema}.outbox_problem(
     created_at timestamptz, action text, queue text, message_id text, delay interval, due_at timestamptz,
     exchange text, routing_key text, body_bytes integer, headers jsonb, content_type text, priority integer,
-    group_key text, dedupe_id text, on_conflict text, ttl interval
+    group_key text, dedupe_id text, on_conflict text, ttl interval,
+    calendar text, time_zone text, working_time interval, working_days integer
 ) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
     horizon CONSTANT interval := '87600 hours';
@@ -67,7 +68,7 @@ BEGIN
         BEGIN
             PERFORM convert_to(concat_ws(
                 ' ', action, queue, message_id, exchange, routing_key, headers, content_type, group_key, dedupe_id,
-                on_conflict
+                on_conflict, calendar, time_zone
             ), 'UTF8');
         EXCEPTION WHEN character_not_in_repertoire OR untranslatable_character THEN
             RETURN 'all text must be convertible to UTF-8: ' || SQLERRM;
@@ -88,16 +89,26 @@ BEGIN
         ) > 255 THEN
             '`queue`, `message_id`, `exchange`, `routing_key`, `content_type`, `group_key` and `dedupe_id` must each have '
             'at most 255 bytes'
-        WHEN concat(queue, exchange) COLLATE "C" ~ CASE getdatabaseencoding()
+        WHEN concat(queue, exchange, calendar) COLLATE "C" ~ CASE getdatabaseencoding()
             WHEN 'UTF8' THEN E'[[:cntrl:]\\x80-\\x9f]' ELSE '[[:cntrl:]]' END
         THEN
-            '`queue` and `exchange` must not contain control characters'
+            '`queue`, `exchange` and `calendar` must not contain control characters'
         WHEN body_bytes > 32 << 20 THEN
             format('`body` must have at most 32 MiB (got %s bytes)', body_bytes)
         WHEN delay IS NOT NULL AND due_at IS NOT NULL THEN
             '`delay` and `due_at` cannot both be set'
-        WHEN action = 'reschedule' AND delay IS NULL AND due_at IS NULL THEN
-            'a reschedule needs `delay` or `due_at`'
+        WHEN action = 'reschedule' AND delay IS NULL AND due_at IS NULL AND calendar IS NULL THEN
+            'a reschedule needs `delay`, `due_at` or `calendar`'
+        WHEN calendar IS NULL AND num_nonnulls(time_zone, working_time, working_days) > 0 THEN
+            '`time_zone`, `working_time` and `working_days` need `calendar`'
+        WHEN calendar = '' OR greatest(octet_length(calendar), octet_length(time_zone)) > 255 THEN
+            '`calendar` must have 1 to 255 bytes, and `time_zone` at most 255'
+        WHEN extract(epoch FROM working_time) NOT BETWEEN 0 AND extract(epoch FROM horizon) THEN
+            format('`working_time` must be 0 to 3650 days (got %s)', working_time)
+        WHEN working_days NOT BETWEEN 0 AND 3650 THEN
+            format('`working_days` must be 0 to 3650 (got %s)', working_days)
+        WHEN extract(epoch FROM working_time) > 0 AND working_days > 0 THEN
+            '`working_time` and `working_days` cannot both be set'
         WHEN created_at NOT BETWEEN '1980-01-01Z' AND '9000-01-01Z' THEN
             format('`created_at` must be the time of the insert (got %s)', created_at)
         WHEN delay NOT BETWEEN -horizon AND horizon THEN
@@ -136,8 +147,13 @@ BEGIN
 END $$;
 
 -- Locks the journal, and aborts the transaction unless it has the caller's lease and, if given, sequence number.
-CREATE OR REPLACE FUNCTION {schema}.outbox_fence(lease text, sequence_number bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- A relay that was started before an upgrade of the outbox is stopped too.
+CREATE OR REPLACE FUNCTION {schema}.outbox_fence(lease text, sequence_number bigint, relay_version integer)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
+    IF relay_version <> {version} THEN
+        RAISE 'the outbox has version {version}, but this relay supports only version %', relay_version;
+    END IF;
     PERFORM FROM {schema}.outbox_journal
     WHERE revision = (SELECT max(revision) FROM {schema}.outbox_journal)
         AND lease_id = lease AND next_sequence = coalesce(sequence_number, next_sequence)

@@ -2,6 +2,7 @@
 SELECT id, action, queue, message_id,
     1000 * date_part('epoch', created_at AT TIME ZONE 'UTC' + delay) AS delayed_until,
     1000 * date_part('epoch', due_at) AS due_at,
+    calendar, time_zone, 1000 * date_part('epoch', working_time) AS working_time, working_days,
     exchange, routing_key, body,
     CASE WHEN action = 'publish' AND jsonb_typeof(headers) = 'object' THEN
         ARRAY(SELECT unnest(ARRAY[key, value]) FROM jsonb_each_text(headers) WHERE value IS NOT NULL)
@@ -13,7 +14,8 @@ FROM (
     SELECT *, sum(bytes) OVER (ORDER BY id ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before
     FROM (
         SELECT *, coalesce(octet_length(body), 0)::float8 + octet_length(concat(
-            action, queue, message_id, exchange, routing_key, headers, content_type, group_key, dedupe_id, on_conflict
+            action, queue, message_id, exchange, routing_key, headers, content_type, group_key, dedupe_id, on_conflict,
+            calendar, time_zone
         )) AS bytes
         FROM outbox WHERE id = ANY($1)
     ) AS sized

@@ -4,9 +4,14 @@ WITH applied AS (
     DELETE FROM outbox WHERE id = ANY($1) RETURNING id, created_at, action, queue, message_id
 ), missed AS (
     DELETE FROM outbox WHERE id = ANY($2)
-    RETURNING id, created_at, action, queue, message_id, delay, due_at, $3[array_position($2, id)]
+    RETURNING id, created_at, action, queue, message_id, delay, due_at, calendar, time_zone, working_time, working_days,
+        $3[array_position($2, id)]
 ), keep_missed AS (
-    INSERT INTO outbox_missed SELECT *, now(), id <> ALL($4) FROM missed
+    INSERT INTO outbox_missed (
+        id, created_at, action, queue, message_id, delay, due_at, calendar, time_zone, working_time, working_days,
+        outcome, awaits_publish
+    )
+    SELECT *, id <> ALL($4) FROM missed
 ), awaiting AS (
     -- A missed row is repeated after a publish that was inserted before it, unless that would also affect a later one,
     -- or undo a later reschedule.
@@ -24,8 +29,11 @@ WITH applied AS (
     UPDATE outbox_missed SET awaits_publish = false WHERE ctid = ANY(ARRAY(SELECT location FROM awaiting WHERE NOT repeats))
 ), repeated AS (
     DELETE FROM outbox_missed WHERE ctid = ANY(ARRAY(SELECT location FROM awaiting WHERE repeats))
-    RETURNING id, created_at, action, queue, message_id, delay, due_at
+    RETURNING id, created_at, action, queue, message_id, delay, due_at, calendar, time_zone, working_time, working_days
 ), requeue AS (
-    INSERT INTO outbox TABLE repeated ON CONFLICT DO NOTHING
+    INSERT INTO outbox (
+        id, created_at, action, queue, message_id, delay, due_at, calendar, time_zone, working_time, working_days
+    )
+    TABLE repeated ON CONFLICT DO NOTHING
 )
 SELECT EXISTS (TABLE repeated)

@@ -7,6 +7,10 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox (
     message_id text,
     delay interval,
     due_at timestamptz,
+    calendar text,
+    time_zone text,
+    working_time interval,
+    working_days integer,
     -- Only a publish uses the columns from here to `ttl`.
     exchange text,
     routing_key text,
@@ -64,6 +68,10 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox_missed (
     message_id text NOT NULL,
     delay interval,
     due_at timestamptz,
+    calendar text,
+    time_zone text,
+    working_time interval,
+    working_days integer,
     outcome text NOT NULL,
     missed_at timestamptz NOT NULL DEFAULT now(),
     -- Whether the row returns to the outbox if a publish that was inserted before it commits late.

@@ -26,3 +26,18 @@ IF version = 0 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
         ADD lease_id text,
         ADD lease_expires_at timestamptz;
 END IF;
+
+-- The third version added calendars.
+IF version < 3 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
+    FOR existing IN SELECT unnest(ARRAY['outbox', 'outbox_failed', 'outbox_missed', 'outbox_provisional']) AS name LOOP
+        EXECUTE format(
+            'ALTER TABLE IF EXISTS {schema}.%I ADD calendar text, ADD time_zone text, ADD working_time interval, '
+            'ADD working_days integer',
+            existing.name
+        );
+    END LOOP;
+    -- The function gets more parameters. This also drops the constraint `outbox_valid`, which is added again.
+    DROP FUNCTION IF EXISTS {schema}.outbox_problem CASCADE;
+    -- A relay that is still running would ignore the new columns. Without this function, it cannot begin a batch.
+    DROP FUNCTION IF EXISTS {schema}.outbox_fence;
+END IF;

@@ -13,6 +13,16 @@ pub const GROUP: &str = "x-dwell-group";
 pub const ON_CONFLICT: &str = "x-dwell-on-conflict";
 /// The header that limits how long replacements postpone a message.
 pub const MAX_WAIT: &str = "x-dwell-max-wait";
+/// The header for the calendar that computes a message's due time.
+pub const CALENDAR: &str = "x-dwell-calendar";
+/// The header for the recipient's time zone.
+pub const TIME_ZONE: &str = "x-dwell-time-zone";
+/// The header for a delay in milliseconds of open time.
+pub const WORKING_TIME: &str = "x-dwell-working-time";
+/// The header for a delay in working days.
+pub const WORKING_DAYS: &str = "x-dwell-working-days";
+/// The headers that describe a calendar. The AMQP gateway removes them, so no stored message may have one.
+pub const CALENDAR_TIMING: [&str; 4] = [CALENDAR, TIME_ZONE, WORKING_TIME, WORKING_DAYS];
 
 /// The prefix of Dwell's own headers and AMQP arguments.
 pub const EXTENSION_PREFIX: &str = "x-dwell-";
@@ -74,5 +84,8 @@ pub fn unknown_remedy(name: &str) -> String {
              {PUSH_PREFIX}queue, in lowercase"
         );
     }
-    format!("the prefix {EXTENSION_PREFIX} is reserved for {}", OPTIONS.join(", "))
+    if CALENDAR_TIMING.contains(&name) {
+        return "it applies only to a publish over AMQP; set the message's `calendar` instead".to_owned();
+    }
+    format!("the prefix {EXTENSION_PREFIX} is reserved for {}, {}", OPTIONS.join(", "), CALENDAR_TIMING.join(", "))
 }

@@ -1,4 +1,4 @@
-//! Determines the due time that a reschedule gives its messages, which the response does not contain.
+//! Determines the due time that a reschedule gives its messages, which the response contains only with a calendar.
 //!
 //! The local clock is never used, because it can be far from cluster time. A failed lookup does not fail the command.
 
@@ -32,7 +32,7 @@ impl Requested {
     /// queue, or the user may not read it.
     pub async fn read_back(self, client: &Client, changed: &MutationResult) -> Option<DueTime> {
         match client.get_message(&changed.handle).await {
-            Ok(stored) => Some(DueTime { at_ms: stored.due_at_ms, is_estimated: false }),
+            Ok(stored) => Some(DueTime::exact(stored.due_at_ms)),
             // This outcome also describes a message that an earlier recall removed.
             Err(_) if changed.outcome == MutationOutcome::Revoked => None,
             Err(_) => self.predict(client).await,
@@ -62,6 +62,11 @@ pub struct DueTime {
 }
 
 impl DueTime {
+    /// Creates a due time that the server has reported.
+    pub fn exact(at_ms: i64) -> DueTime {
+        DueTime { at_ms, is_estimated: false }
+    }
+
     /// Adds the due time to both forms of a line of output.
     pub fn add_to(self, text: &mut String, value: &mut Value) {
         text.push_str(&format!(", {self}"));

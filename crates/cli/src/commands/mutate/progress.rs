@@ -40,6 +40,7 @@ pub async fn report(
         };
         let mut text = if dry_run { counted_text(&last, verb) } else { progress_text(&last, verb) };
         let mut value = progress_json(&last, dry_run);
+        let due = if last.due_at_ms == 0 { due } else { Some(DueTime::exact(last.due_at_ms)) };
         if let Some(due) = due.filter(|_| last.done && last.mutated > 0) {
             due.add_to(&mut text, &mut value);
         }

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn an_unknown_header_with_dwells_prefix_is_refused() {
-        for name in ["x-dwell-dealy", "X-Dwell-Delay", "x_dwell_delay", "x-dwell-message-id"] {
+        for name in ["x-dwell-dealy", "X-Dwell-Delay", "x_dwell_delay", "x-dwell-message-id", "x-dwell-calendar"] {
             assert!(stored(message(name, "0"), Some(Visible::DueAtMs(1))).unwrap_err().contains(name));
         }
         for name in ["x-dwell-group", "x-dwell-done", "x-dwelling", "dwell-schedule", "x-last-death-queue"] {

@@ -1,6 +1,6 @@
 //! Rows that cannot be applied: they are refused, wait, or are set aside, and each case shows.
 
-use dwell_client::{Binding, ExchangeSettings, QueueSettings};
+use dwell_client::{Binding, CalendarDefinition, ExchangeSettings, QueueSettings, WeeklyPeriod};
 use dwell_test_support::environment::until;
 
 use super::fixture::{Fixture, insert, insert_large};
@@ -22,6 +22,11 @@ async fn the_insert_refuses_what_dwell_could_never_apply() {
         ("queue, action", "'q', 'recall'", "`message_id`"),
         ("exchange, action, message_id", "'e', 'recall', 'x'", "`queue`"),
         ("queue, action, message_id", "'q', 'reschedule', 'x'", "needs `delay`"),
+        ("queue, working_days", "'q', 1", "need `calendar`"),
+        ("queue, calendar", "'q', ''", "1 to 255 bytes"),
+        ("queue, calendar, working_time", "'q', 'c', '-1s'", "`working_time`"),
+        ("queue, calendar, working_days", "'q', 'c', 3651", "`working_days`"),
+        ("queue, calendar, working_time, working_days", "'q', 'c', '1s', 1", "both"),
         ("queue, delay, due_at", "'q', '1s', now()", "both"),
         ("queue, due_at", "'q', 'infinity'", "due_at"),
         ("queue, due_at", "'q', 'epoch'", "due_at"),
@@ -71,6 +76,26 @@ async fn the_insert_refuses_what_dwell_could_never_apply() {
     fixture.drain().await;
     let counts = fixture.client.queue_counts("q").await.unwrap();
     assert_eq!(counts.scheduled + counts.ready, accepted.len() as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
+async fn a_row_with_an_unknown_calendar_or_zone_fails_alone() {
+    let mut fixture = Fixture::start().await;
+    let weekly = vec![WeeklyPeriod { days: (1..=7).collect(), start: "09:00".into(), end: "17:00".into() }];
+    fixture.client.declare_calendar("office", CalendarDefinition { weekly, ..Default::default() }, 0).await.unwrap();
+    fixture.sql(
+        "INSERT INTO dwell.outbox (action, queue, message_id, calendar, time_zone, working_days) VALUES
+            ('publish', 'q', 'a', 'office', 'Asia/Tokyo', 3),
+            ('publish', 'q', 'no calendar', 'shop', NULL, NULL),
+            ('publish', 'q', 'no zone', 'office', 'Mars', NULL),
+            ('publish', 'q', 'b', NULL, NULL, NULL),
+            ('reschedule', 'q', 'b', 'office', NULL, 3)",
+    );
+
+    fixture.drain_despite_failures().await;
+    assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed ORDER BY id"), ["no calendar", "no zone"]);
+    assert_eq!(fixture.client.queue_counts("q").await.unwrap().scheduled, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
