@@ -152,7 +152,7 @@ func (c *Client) store(ctx context.Context, messages []*outgoing) {
 		request.Producer = producer
 		return pb.NewMessagesClient(conn).Publish(ctx, request)
 	})
-	if len(messages) > 1 && (errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrFailedPrecondition)) {
+	if len(messages) > 1 && concernsOneMessage(err) {
 		// Nothing was stored. Splitting the batch isolates the message that is at fault.
 		c.store(ctx, messages[:len(messages)/2])
 		c.store(ctx, messages[len(messages)/2:])
@@ -170,4 +170,12 @@ func (c *Client) store(ctx context.Context, messages []*outgoing) {
 			out.finish(publishedFrom(response.Results[i]))
 		}
 	}
+}
+
+// concernsOneMessage reports whether a batch may have been refused because of only one of its messages.
+func concernsOneMessage(err error) bool {
+	if refusal, ok := errors.AsType[*Error](err); ok && refusal.Reason == "CALENDAR_NOT_FOUND" {
+		return errors.Is(err, ErrNotFound)
+	}
+	return errors.Is(err, ErrInvalidArgument) || errors.Is(err, ErrFailedPrecondition)
 }

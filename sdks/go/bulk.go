@@ -2,6 +2,7 @@ package dwell
 
 import (
 	"context"
+	"time"
 
 	pb "dwell.example/dwell/dwellv1"
 )
@@ -62,6 +63,8 @@ type Progress struct {
 	QueuesDenied int
 	// MayBeIncomplete is true if the operation may have missed messages that moved between queues or were replaced.
 	MayBeIncomplete bool
+	// DueAt is the result of a reschedule with [CalendarTiming], and otherwise zero.
+	DueAt time.Time
 }
 
 func progressFrom(p *pb.MutationProgress) Progress {
@@ -72,6 +75,7 @@ func progressFrom(p *pb.MutationProgress) Progress {
 		Skipped: int(p.Skipped), Leased: int(p.Leased), Held: int(p.Held), Failed: int(p.Failed), Expired: int(p.Expired),
 		QueueMissing: int(p.QueueMissing), QueueFull: int(p.QueueFull), Superseded: int(p.Superseded),
 		HoldingQueues: p.HoldingQueues, QueuesDenied: int(p.QueuesDenied), MayBeIncomplete: p.MayBeIncomplete,
+		DueAt: fromMillis(p.DueAtMs),
 	}
 }
 

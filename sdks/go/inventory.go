@@ -71,6 +71,8 @@ type Mutation struct {
 	Outcome Outcome
 	// Messages has one entry per message, oldest first. An unknown ID has one entry with a zero handle.
 	Messages []MessageOutcome
+	// DueAt is the result of a reschedule with [CalendarTiming], and otherwise zero.
+	DueAt time.Time
 }
 
 // MessageOutcome is the outcome for one message of a [Mutation].
@@ -160,6 +162,7 @@ func (q *Queue) mutate(target Target, opts []MutationOption, call mutationCall) 
 		}
 		if !page.HasMore {
 			result.Outcome = summarize(result.Messages)
+			result.DueAt = fromMillis(page.DueAtMs)
 			return result, nil
 		}
 	}

@@ -59,7 +59,7 @@ type batchedCall struct {
 // in flight, and otherwise joins a batch.
 func (c *Client) recallOrReschedule(ctx context.Context, target *pb.Target, due *pb.NewTime) (*pb.MutationResponse, error) {
 	b := &c.mutations
-	batchable := isBatchable(target) && ctx.Err() == nil
+	batchable := isBatchable(target, due.GetCalendar()) && ctx.Err() == nil
 	b.mu.Lock()
 	if !batchable || b.inFlight == 0 && len(b.waiting) == 0 {
 		b.inFlight++
@@ -88,11 +88,12 @@ func (c *Client) recallOrReschedule(ctx context.Context, target *pb.Target, due 
 	}
 }
 
-func isBatchable(target *pb.Target) bool {
+func isBatchable(target *pb.Target, calendar *pb.CalendarTiming) bool {
 	// Text that cannot be encoded would fail the whole batch.
 	id := target.GetMessageId()
-	encodable := utf8.ValidString(id) && utf8.ValidString(target.Queue)
-	return id != "" && encodable && !target.ForgetHistory && proto.Size(target) <= batchedTargetBytesMax
+	encodable := utf8.ValidString(id) && utf8.ValidString(target.Queue) &&
+		utf8.ValidString(calendar.GetName()) && utf8.ValidString(calendar.GetTimeZone())
+	return id != "" && encodable && !target.ForgetHistory && proto.Size(target)+proto.Size(calendar) <= batchedTargetBytesMax
 }
 
 func (c *Client) mutateAlone(ctx context.Context, target *pb.Target, due *pb.NewTime) (*pb.MutationResponse, error) {

@@ -27,6 +27,8 @@ type Published struct {
 	OriginalState string
 	// Conflict is the effect of [OnConflict], or nil without that option.
 	Conflict *Conflict
+	// DueAt is the result of [CalendarTiming], or zero without that option. A duplicate has that of its original.
+	DueAt time.Time
 }
 
 // Conflict is the effect of a publish with [OnConflict].
@@ -123,7 +125,7 @@ func prepare(ctx context.Context, exchange, routingKey string, body []byte, opts
 }
 
 func publishedFrom(result *pb.PublishResult) (Published, error) {
-	published := Published{Handle: handleFrom(result.Handle)}
+	published := Published{Handle: handleFrom(result.Handle), DueAt: fromMillis(result.DueAtMs)}
 	for _, additional := range result.Additional {
 		published.Additional = append(published.Additional, handleFrom(additional.Handle))
 	}

@@ -22,7 +22,7 @@ type ID string
 
 func (id ID) applyTo(m *pb.PublishMessage) { m.Message.MessageId = string(id) }
 
-// DueTime is the time at which a message becomes ready: a [Delay] or a [DueAt].
+// DueTime is the time at which a message becomes ready: a [Delay], a [DueAt] or a [CalendarTiming].
 type DueTime interface {
 	PublishOption
 	newTime() *pb.NewTime
@@ -51,6 +51,41 @@ func (t DueAt) applyTo(m *pb.PublishMessage) {
 
 func (t DueAt) newTime() *pb.NewTime {
 	return &pb.NewTime{Visible: &pb.NewTime_DueAtMs{DueAtMs: t.millis()}}
+}
+
+// CalendarTiming is a due time that a calendar computes, once. It counts the working delay, if any, and moves to the
+// first open instant. [Published.DueAt] reports the result. It overrides the queue's [DefaultDelay], and excludes [MaxWait].
+type CalendarTiming struct {
+	// Name is the name of the calendar.
+	Name string
+	// TimeZone is the recipient's IANA time zone. If set, it replaces the calendar's.
+	TimeZone string
+	// WorkingTime is a delay that counts only the time during which the calendar is open.
+	WorkingTime time.Duration
+	// WorkingDays is a delay in working days. It excludes WorkingTime.
+	WorkingDays uint32
+	// Start is the [Delay] or [DueAt] from which the calendar starts. The default is now.
+	Start DueTime
+}
+
+func (c CalendarTiming) timing() *pb.CalendarTiming {
+	return &pb.CalendarTiming{Name: c.Name, TimeZone: c.TimeZone, WorkingTimeMs: millis(c.WorkingTime), WorkingDays: c.WorkingDays}
+}
+
+func (c CalendarTiming) applyTo(m *pb.PublishMessage) {
+	if c.Start != nil {
+		c.Start.applyTo(m)
+	}
+	m.Calendar = c.timing()
+}
+
+func (c CalendarTiming) newTime() *pb.NewTime {
+	due := &pb.NewTime{}
+	if c.Start != nil {
+		due = c.Start.newTime()
+	}
+	due.Calendar = c.timing()
+	return due
 }
 
 // TTL expires the message if it stays ready for longer than d, from 1 ms to 10 years.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{
-    Backoff, BrowseOptions, Client, ConflictAction, ConsumeOptions, FailedSettings, Filter, Handle, HistorySettings,
-    MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
+    Backoff, BrowseOptions, CalendarTiming, Client, ConflictAction, ConsumeOptions, FailedSettings, Filter, Handle,
+    HistorySettings, MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
 };
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
@@ -149,6 +149,10 @@ async fn mutate(
     }
     let delay = arguments.duration("delay")?.map(NewTime::delay);
     let time = delay.or(arguments.find("due_at")?.map(NewTime::due_at_ms));
+    let time = match calendar(&mut arguments)? {
+        Some(calendar) => Some(time.unwrap_or_else(NewTime::now).calendar(calendar)),
+        None => time,
+    };
     arguments.end()?;
     let mutation = match method {
         "recall" => client.recall(target).await?,
@@ -234,10 +238,25 @@ fn options(mut message: PublishMessage, arguments: &mut Arguments) -> anyhow::Re
     if let Some(at_ms) = arguments.find("due_at")? {
         message = message.due_at_ms(at_ms);
     }
+    if let Some(calendar) = calendar(arguments)? {
+        message = message.calendar(calendar);
+    }
     if let Some(priority) = arguments.find("priority")? {
         message = message.priority(priority);
     }
     Ok(if arguments.flag("unique")? { message.unique() } else { message })
+}
+
+fn calendar(arguments: &mut Arguments) -> anyhow::Result<Option<CalendarTiming>> {
+    let Some(mut fields) = arguments.find("calendar")?.map(Arguments) else { return Ok(None) };
+    let timing = CalendarTiming {
+        name: fields.take("name")?,
+        time_zone: fields.text("time_zone")?,
+        working_time_ms: fields.duration("working_time")?.unwrap_or_default().as_millis().try_into()?,
+        working_days: fields.find("working_days")?.unwrap_or_default(),
+    };
+    fields.end()?;
+    Ok(Some(timing))
 }
 
 fn settings(arguments: &mut Arguments) -> anyhow::Result<QueueSettings> {

@@ -44,6 +44,7 @@ pub fn published(published: &Published) -> Value {
         "original_state": published.original_state.map(|state| word(state.as_str_name(), "ORIGINAL_STATE_")),
         "conflict": published.conflict.map(|conflict| word(conflict.outcome().as_str_name(), "CONFLICT_OUTCOME_")),
         "capped": published.conflict.is_some_and(|conflict| conflict.capped),
+        "due_at": published.due_at_ms,
     })
 }
 
@@ -114,7 +115,12 @@ pub fn mutation(mutation: &Mutation) -> Value {
     let outcomes: Vec<String> = mutation.mutated.iter().map(|mutated| name(mutated.outcome)).collect();
     let holding_queues: Vec<&str> =
         mutation.mutated.iter().map(|mutated| mutated.holding_queue.as_deref().unwrap_or_default()).collect();
-    json!({ "outcome": name(mutation.outcome()), "outcomes": outcomes, "holding_queues": holding_queues })
+    json!({
+        "outcome": name(mutation.outcome()),
+        "outcomes": outcomes,
+        "holding_queues": holding_queues,
+        "due_at": mutation.due_at_ms,
+    })
 }
 
 /// Encodes the result of a bulk operation.

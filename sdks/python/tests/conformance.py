@@ -111,6 +111,8 @@ class Runner:
                 operation[name] = bytes.fromhex(value.removeprefix(_HEX))
             elif name == "message":
                 operation[name] = self._kept[value]
+            elif name == "calendar":
+                operation[name] = dwell.CalendarTiming(**value)
             elif name == "backoff":
                 operation[name] = dwell.fixed(value)
             elif name in ("rate_limit", "group_rate_limit"):
@@ -140,6 +142,7 @@ def _as_json(result: Any) -> Any:
                 "original_state": result.original_state,
                 "conflict": result.conflict.outcome if result.conflict else None,
                 "capped": result.conflict is not None and result.conflict.capped,
+                "due_at": result.due_at and round(result.due_at.timestamp() * 1000),
             }
         case dwell.History():
             events = [
@@ -166,6 +169,7 @@ def _as_json(result: Any) -> Any:
                 "outcome": result.outcome,
                 "outcomes": [one.outcome for one in result.outcomes],
                 "holding_queues": [one.holding_queue for one in result.outcomes],
+                "due_at": result.due_at and round(result.due_at.timestamp() * 1000),
             }
         case dwell.QueueInfo():
             return {name: getattr(result, name) for name in ("scheduled", "ready", "leased", "failed")}

@@ -76,8 +76,9 @@ export class Client implements AsyncDisposable {
   }
 
   /** Changes the due time of matching messages in all queues. See `recallMatching`. */
-  async rescheduleMatching({ delay, dueAt, ...options }: Omit<MatchingOptions, "all"> & DueTime): Promise<Progress> {
-    const time = newTime(delay, dueAt);
+  async rescheduleMatching(given: Omit<MatchingOptions, "all"> & DueTime): Promise<Progress> {
+    const { delay, dueAt, calendar, ...options } = given;
+    const time = newTime(delay, dueAt, calendar);
     return mutateMatching(this.#context, ALL_QUEUES, InventoryService.rescheduleMatching, { time }, options);
   }
 

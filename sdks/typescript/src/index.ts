@@ -16,7 +16,7 @@ export type { History, HistoryEvent, MessageRef, Mutation, Outcome } from "./inv
 export { type Handlers, Jobs } from "./jobs.js";
 export type { DueTime, Filter, MatchingOptions, Progress } from "./matching.js";
 export { PublishAllError } from "./publish/bulk.js";
-export type { Handle, MessageOptions, Published, PublishOptions } from "./publish/outgoing.js";
+export type { CalendarTiming, Handle, MessageOptions, Published, PublishOptions } from "./publish/outgoing.js";
 export type {
   DeclareOptions,
   DeleteOptions,

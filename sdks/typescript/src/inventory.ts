@@ -13,7 +13,7 @@ import {
   type HistoryEvent as ProtoEvent,
   Target,
 } from "./generated/dwell/v1/inventory.js";
-import { decodeHandle, type Handle } from "./publish/outgoing.js";
+import { decodeDueAt, decodeHandle, type Handle } from "./publish/outgoing.js";
 import { invalid, toDate } from "./time.js";
 
 /** A message `id`, which selects all messages that have it, or one message's handle or an object that contains it. */
@@ -42,6 +42,8 @@ export interface Mutation {
   outcome: Outcome;
   /** The outcome for each message, oldest first. An unknown ID has one entry without a handle. */
   outcomes: { handle?: Handle; outcome: Outcome; holdingQueue?: string }[];
+  /** The due time that the `calendar` of a reschedule resulted in. */
+  dueAt?: Date;
 }
 
 export interface HistoryEvent {
@@ -94,6 +96,7 @@ export async function mutate(
   const { messageId, sequence } = select(context, queue, ref);
   const sequences = sequence === undefined ? undefined : { sequences: [sequence] };
   const results: MutationResult[] = [];
+  let dueAtMs = 0n;
   for (let hasMore = true; hasMore;) {
     const target = Target.create({ queue, messageId, sequences, revoke, after: results.at(-1)?.handle?.sequence });
     const page = await call(target).catch((cause) => {
@@ -102,6 +105,7 @@ export async function mutate(
     });
     results.push(...page.mutated);
     hasMore = page.hasMore;
+    dueAtMs = page.dueAtMs;
   }
   const outcomes = results.map(({ handle, outcome, holdingQueue }) => ({
     handle: handle && decodeHandle(handle),
@@ -110,7 +114,7 @@ export async function mutate(
   }));
   const others = outcomes.map(({ outcome }) => outcome).filter((outcome) => outcome !== "done");
   const skipped = (["leased", "held"] as const).find((outcome) => others.includes(outcome));
-  return { outcome: skipped ?? others.at(-1) ?? "done", outcomes };
+  return { outcome: skipped ?? others.at(-1) ?? "done", outcomes, ...decodeDueAt(dueAtMs) };
 }
 
 export async function history(

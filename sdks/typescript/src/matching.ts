@@ -5,7 +5,7 @@ import { type Choice, enumValue, integer, rejectUnknown, text, toNumbers } from 
 import { InvalidArgument } from "./errors.js";
 import * as proto from "./generated/dwell/v1/inventory.js";
 import { MessageState } from "./generated/dwell/v1/message.js";
-import { encodeHeaders } from "./publish/outgoing.js";
+import { type CalendarTiming, decodeDueAt, encodeCalendar, encodeHeaders } from "./publish/outgoing.js";
 import { type Duration, epochMilliseconds, invalid, optionalMilliseconds } from "./time.js";
 import type { Method } from "./transport/connection.js";
 import type { CallOptions } from "./transport/transport.js";
@@ -39,17 +39,22 @@ export interface Filter {
   retrying?: boolean;
 }
 
-type Count = Exclude<keyof proto.MutationProgress, "done" | "notFound" | "mayBeIncomplete" | "holdingQueues">;
+type Count = Exclude<keyof proto.MutationProgress, "done" | "notFound" | "mayBeIncomplete" | "holdingQueues" | "dueAtMs">;
 type Counts = { [Name in keyof Pick<proto.MutationProgress, Count>]: number };
 
 /** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */
 export interface Progress extends Counts, Pick<proto.MutationProgress, "mayBeIncomplete" | "holdingQueues"> {
   /** True if the operation has finished, skipped no message or queue, and cannot have missed a match. */
   complete: boolean;
+  /** The due time that the `calendar` of a reschedule resulted in. */
+  dueAt?: Date;
 }
 
-/** The new due time, as either `delay` or `dueAt`. */
-export type DueTime = { delay: Duration; dueAt?: never } | { dueAt: Date; delay?: never };
+/** The new due time, as either `delay` or `dueAt`, a `calendar`, or both. */
+export type DueTime =
+  | { delay: Duration; dueAt?: never; calendar?: string | CalendarTiming }
+  | { dueAt: Date; delay?: never; calendar?: string | CalendarTiming }
+  | { calendar: string | CalendarTiming; delay?: never; dueAt?: never };
 
 export interface MatchingOptions extends Filter, CallOptions {
   /** Selects all messages. Without it, at least one condition is required. */
@@ -115,14 +120,19 @@ export async function mutateMatching<Fields>(
 }
 
 function decodeProgress(response: proto.MutationProgress): Progress {
-  const { done, notFound: _, mayBeIncomplete, holdingQueues, ...counts } = response;
+  const { done, notFound: _, mayBeIncomplete, holdingQueues, dueAtMs, ...counts } = response;
   const complete = done && !counts.skipped && !counts.queuesDenied && !mayBeIncomplete;
-  return { complete, ...toNumbers(counts), holdingQueues, mayBeIncomplete };
+  return { complete, ...toNumbers(counts), holdingQueues, mayBeIncomplete, ...decodeDueAt(dueAtMs) };
 }
 
-export function newTime(delay: Duration | undefined, dueAt: Date | undefined): proto.NewTime {
-  if ((delay === undefined) === (dueAt === undefined)) {
-    throw new InvalidArgument("set exactly one of `delay` and `dueAt`");
+export function newTime(delay?: Duration, dueAt?: Date, calendar?: string | CalendarTiming): proto.NewTime {
+  if (delay !== undefined && dueAt !== undefined) throw new InvalidArgument("set exactly one of `delay` and `dueAt`");
+  if (delay === undefined && dueAt === undefined && calendar === undefined) {
+    throw new InvalidArgument("set exactly one of `delay` and `dueAt`, or a `calendar`");
   }
-  return { delayMs: optionalMilliseconds(delay, "delay"), dueAtMs: epochMilliseconds(dueAt, "dueAt") };
+  return {
+    delayMs: optionalMilliseconds(delay, "delay"),
+    dueAtMs: epochMilliseconds(dueAt, "dueAt"),
+    calendar: encodeCalendar(calendar),
+  };
 }

@@ -18,7 +18,7 @@ import { rejection } from "./transport/status.js";
 import { afterUncertainAttempt, hidesEarlierAttempt, type Transport } from "./transport/transport.js";
 
 const BATCH_CALLS_MAX = 256;
-/** The maximum size of a batched call's queue name and message ID. It keeps a full batch within the API's size limit. */
+/** The maximum size of a batched call's names and message ID. It keeps a full batch within the API's size limit. */
 const NAMES_BYTES_MAX = 400;
 /** The number of requests in flight at which calls wait and form a larger batch. */
 const IN_FLIGHT_MAX = 4;
@@ -60,7 +60,7 @@ export class Mutator {
   }
 
   reschedule(target: Target, time: NewTime, signal?: AbortSignal): Promise<MutationResponse> {
-    if (this.#joinsBatch(target)) return this.#enqueue(target, time, signal);
+    if (this.#joinsBatch(target, time)) return this.#enqueue(target, time, signal);
     return this.sendAlone(InventoryService.reschedule, { target, time, producer: undefined }, signal);
   }
 
@@ -90,10 +90,11 @@ export class Mutator {
     }
   }
 
-  #joinsBatch({ queue, messageId, forgetHistory }: Target): boolean {
+  #joinsBatch({ queue, messageId, forgetHistory }: Target, time?: NewTime): boolean {
     const isIdle = this.#inFlight === 0 && this.#waiting.length === 0;
     if (isIdle || messageId === undefined || forgetHistory) return false;
-    return Buffer.byteLength(queue) + Buffer.byteLength(messageId) <= NAMES_BYTES_MAX;
+    const calendarBytes = time?.calendar ? Buffer.byteLength(time.calendar.name + time.calendar.timeZone) : 0;
+    return Buffer.byteLength(queue) + Buffer.byteLength(messageId) + calendarBytes <= NAMES_BYTES_MAX;
   }
 
   async #enqueue(target: Target, time: NewTime | undefined, signal?: AbortSignal): Promise<MutationResponse> {

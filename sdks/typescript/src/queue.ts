@@ -235,9 +235,9 @@ export class Queue<T = unknown> {
 
   /** Changes the due time of messages, but not of failed jobs. Check `outcome`: only `"done"` is a success. */
   async reschedule(message: MessageRef, options: RescheduleOptions): Promise<Mutation> {
-    const { delay, dueAt, revoke = false, signal, ...rest } = options;
+    const { delay, dueAt, calendar, revoke = false, signal, ...rest } = options;
     rejectUnknown(rest);
-    const time = newTime(delay, dueAt);
+    const time = newTime(delay, dueAt, calendar);
     return mutate(this.#context, this.name, message, revoke, (target) =>
       this.#context.mutator.reschedule(target, time, signal),
     );
@@ -273,8 +273,8 @@ export class Queue<T = unknown> {
   }
 
   /** Changes the due time of all matching messages. See `recallMatching`. */
-  async rescheduleMatching({ delay, dueAt, ...options }: MatchingOptions & DueTime): Promise<Progress> {
-    const time = newTime(delay, dueAt);
+  async rescheduleMatching({ delay, dueAt, calendar, ...options }: MatchingOptions & DueTime): Promise<Progress> {
+    const time = newTime(delay, dueAt, calendar);
     return mutateMatching(this.#context, this.name, InventoryService.rescheduleMatching, { time }, options);
   }
 

@@ -31,7 +31,7 @@ export type Recurrence =
 
 export interface ScheduleOptions
   extends CallOptions,
-    Omit<MessageOptions, "dueAt" | "expiresAt" | "onConflict" | "maxWait"> {
+    Omit<MessageOptions, "calendar" | "dueAt" | "expiresAt" | "onConflict" | "maxWait"> {
   /** The queue to publish to. */
   to: string;
   /** The content of each message, encoded as in `Queue.publish`. At most 64 KiB, including headers. */

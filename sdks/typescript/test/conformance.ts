@@ -20,7 +20,7 @@ import { AddUserRequest, SetPermissionRequest, UsersService } from "dwell-client
 type Json = any;
 
 const DURATIONS = new Set(
-  "aging backoff dedupeWindow defaultDelay delay every idleTtl interval leaseTimeout maxWait messageTtl sessionTimeout timeout ttl wait within workTimeout".split(
+  "aging backoff dedupeWindow defaultDelay delay every idleTtl interval leaseTimeout maxWait messageTtl sessionTimeout timeout ttl wait within workingTime workTimeout".split(
     " ",
   ),
 );
@@ -37,7 +37,7 @@ function convert(operation: Json): Json {
     if (name === "dueAt" || name === "expiresAt") return [name, new Date(value)];
     if (name === "withError") return ["error", value];
     if (name === "body") return ["data", value.startsWith("hex:") ? Buffer.from(value.slice(4), "hex") : value];
-    if (name === "rateLimit" || name === "groupRateLimit") return [name, convert(value)];
+    if (name === "rateLimit" || name === "groupRateLimit" || name === "calendar") return [name, convert(value)];
     if (name === "message" || name === "consumer") return [name, kept.get(value)];
     return [name, value];
   });
@@ -51,8 +51,8 @@ function messageJson(message: MessageContent | undefined): Json {
 }
 
 function publishedJson(copies: Published[]): Json {
-  const { duplicate = false, originalState = "", conflict } = copies[0] ?? {};
-  const effect = { conflict: conflict?.outcome ?? null, capped: conflict?.capped ?? false };
+  const { duplicate = false, originalState = "", conflict, dueAt } = copies[0] ?? {};
+  const effect = { conflict: conflict?.outcome ?? null, capped: conflict?.capped ?? false, dueAt: dueAt?.getTime() ?? null };
   return { queues: copies.map(({ handle }) => handle.queue), duplicate, originalState, ...effect };
 }
 
@@ -150,9 +150,9 @@ async function run({ do: action, client: clientName = "client", as: name, ack, .
     case "queue.retry": {
       const { id, ...rest } = options;
       const method: "recall" | "reschedule" | "expire" | "retry" = action.split(".")[1];
-      const { outcome, outcomes } = await queue[method](message ?? id, rest);
+      const { outcome, outcomes, dueAt } = await queue[method](message ?? id, rest);
       const holdingQueues = outcomes.map((one) => one.holdingQueue ?? "");
-      return { outcome, outcomes: outcomes.map((one) => one.outcome), holdingQueues };
+      return { outcome, outcomes: outcomes.map((one) => one.outcome), holdingQueues, dueAt: dueAt?.getTime() ?? null };
     }
     case "queue.recall_matching":
       return queue.recallMatching(options);

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use dwell_client::{
-    Client, ClientOptions, ClusterStatus, Consistency, Error, ErrorReason, ExchangeSettings, PublishMessage,
+    CalendarDefinition, Client, ClientOptions, ClusterStatus, Consistency, Error, ErrorReason, ExchangeSettings,
+    PublishMessage, WeeklyPeriod,
 };
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, until};
 use dwell_test_support::login::{Issuer, known};
@@ -71,6 +72,12 @@ impl Environment {
     /// Declares a fanout exchange that routes messages when they are due.
     pub async fn declare_delayed_exchange(&self, name: String) {
         self.client.declare_exchange(name, ExchangeSettings::fanout().routes_when_due(true)).await.unwrap();
+    }
+
+    /// Declares a calendar that is always open, so that its results do not depend on when the test runs.
+    pub async fn declare_calendar(&self, name: String) {
+        let weekly = vec![WeeklyPeriod { days: (1..=7).collect(), start: "00:00".into(), end: "24:00".into() }];
+        self.client.declare_calendar(name, CalendarDefinition { weekly, ..Default::default() }, 0).await.unwrap();
     }
 
     /// Returns the value of the scenario placeholder `$name`.

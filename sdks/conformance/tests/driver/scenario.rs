@@ -29,6 +29,7 @@ pub struct Scenario {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum ScenarioEvent {
+    Calendar(String),
     Cluster(String),
     #[serde(rename = "delayed exchange")]
     DelayedExchange(String),
@@ -165,6 +166,7 @@ impl ScenarioRun<'_> {
                     Some((Ok(mebibytes), "MiB")) => Some(json!("dwell   ".repeat(mebibytes * 1024 * 1024 / 8))),
                     Some((Ok(count), "bodies")) => Some((0..count).map(|number| number.to_string()).collect()),
                     _ if name == "tomorrow" => Some(json!(self.tomorrow_ms)),
+                    _ if name == "day after tomorrow" => Some(json!(self.tomorrow_ms + DAY_MS)),
                     _ => self.environment.meaning(name),
                 };
                 meaning.ok_or_else(|| format!("unknown placeholder `{text}`"))
@@ -180,6 +182,7 @@ impl ScenarioRun<'_> {
 
     async fn happen(&mut self, event: ScenarioEvent) -> Result<(), String> {
         match event {
+            ScenarioEvent::Calendar(name) => self.environment.declare_calendar(name).await,
             ScenarioEvent::Cluster(what) => self.environment.inject(&what).await?,
             ScenarioEvent::DelayedExchange(name) => self.environment.declare_delayed_exchange(name).await,
             ScenarioEvent::Gateway(Interference::HoldAnswers) => self.environment.proxy.hold_answers(),

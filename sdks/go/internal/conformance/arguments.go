@@ -70,6 +70,26 @@ func encodeBody(body []byte) string {
 }
 
 func (a arguments) dueTime() dwell.DueTime {
+	start := a.start()
+	calendar := take[arguments](a, "calendar")
+	if calendar == nil {
+		return start
+	}
+	return dwell.CalendarTiming{
+		Name: calendar.text("name"), TimeZone: calendar.text("time_zone"), Start: start,
+		WorkingTime: seconds(take[float64](calendar, "working_time")), WorkingDays: take[uint32](calendar, "working_days"),
+	}
+}
+
+// optionalMillis returns a time in Unix milliseconds, or nil if it is zero.
+func optionalMillis(t time.Time) any {
+	if t.IsZero() {
+		return nil
+	}
+	return t.UnixMilli()
+}
+
+func (a arguments) start() dwell.DueTime {
 	if at := take[*int64](a, "due_at"); at != nil {
 		return dwell.DueAt(time.UnixMilli(*at))
 	}

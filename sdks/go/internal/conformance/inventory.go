@@ -78,7 +78,7 @@ func mutation(m dwell.Mutation, err error) (any, error) {
 		outcomes = append(outcomes, one.Outcome)
 		holdingQueues = append(holdingQueues, one.HoldingQueue)
 	}
-	return object{"outcome": m.Outcome, "outcomes": outcomes, "holding_queues": holdingQueues}, err
+	return object{"outcome": m.Outcome, "outcomes": outcomes, "holding_queues": holdingQueues, "due_at": optionalMillis(m.DueAt)}, err
 }
 
 func (a arguments) selection() dwell.Selection {

@@ -42,6 +42,7 @@ func (r *runner) published(p dwell.Published, as string) object {
 		queues = append(queues, handle.Queue)
 	}
 	answer := object{"queues": queues, "duplicate": p.Duplicate, "original_state": p.OriginalState, "capped": false}
+	answer["due_at"] = optionalMillis(p.DueAt)
 	if p.Conflict != nil {
 		answer["conflict"], answer["capped"] = p.Conflict.Outcome, p.Conflict.Capped
 	}

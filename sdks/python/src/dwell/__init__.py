@@ -18,6 +18,7 @@ from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
 from dwell.blocking.worker import Worker, run, worker
+from dwell.calendar_timing import CalendarTiming
 from dwell.dispositions import Reject, Retry, Snooze
 from dwell.error_groups import ErrorGroup, ErrorGroups
 from dwell.errors import (
@@ -65,6 +66,7 @@ from dwell.users import UserInfo
 __all__ = [
     "AlreadyExists",
     "Backoff",
+    "CalendarTiming",
     "Client",
     "ConflictResult",
     "Consumer",

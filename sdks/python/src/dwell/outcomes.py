@@ -77,6 +77,8 @@ class Published:
     """If the message is a duplicate, the state of the original message: "scheduled", "ready", "leased" or "gone"."""
     conflicts: tuple[ConflictResult, ...] = ()
     """The effect of `on_conflict` in each destination queue, in the order of `handles`. Empty without that option."""
+    due_at: datetime | None = None
+    """The due time that `calendar` resulted in, or None without that option. A duplicate has that of its original."""
 
     @property
     def conflict(self) -> ConflictResult | None:
@@ -104,14 +106,18 @@ def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> 
     handles: tuple[Handle, ...] = (handle_from_proto(result.handle),)
     if additional := result.additional:
         handles += tuple(handle_from_proto(copy.handle) for copy in additional)
+    due_at = _calendar_due_time(result.due_at_ms)
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_DUPLICATE:
-        return Published(
-            handles, duplicate=True, original_state=word(messages_pb2.OriginalState, result.original_state)
-        )
+        original_state = word(messages_pb2.OriginalState, result.original_state)
+        return Published(handles, duplicate=True, original_state=original_state, due_at=due_at)
     if result.HasField("conflict"):
         conflicts = (result.conflict, *(copy.conflict for copy in additional))
-        return Published(handles, conflicts=tuple(map(_conflict_result, conflicts)))
-    return Published(handles)
+        return Published(handles, conflicts=tuple(map(_conflict_result, conflicts)), due_at=due_at)
+    return Published(handles, due_at=due_at)
+
+
+def _calendar_due_time(due_at_ms: int) -> datetime | None:
+    return from_epoch_milliseconds(due_at_ms) if due_at_ms else None
 
 
 def _conflict_result(result: messages_pb2.ConflictResult) -> ConflictResult:
@@ -136,6 +142,8 @@ class Mutation:
 
     outcomes: tuple[MessageOutcome, ...]
     """The outcome for each message, oldest first. An unknown ID yields a single entry with no handle."""
+    due_at: datetime | None = None
+    """The due time that the `calendar` of a reschedule resulted in, or None without one."""
 
     def __bool__(self) -> bool:
         return self.outcome == "done"
@@ -154,7 +162,7 @@ class Mutation:
         return others[-1] if others else "done"
 
 
-def mutation(mutated: Sequence[inventory_pb2.MutationResult]) -> Mutation:
+def mutation(mutated: Sequence[inventory_pb2.MutationResult], due_at_ms: int = 0) -> Mutation:
     """Converts protobuf mutation results to a `Mutation`."""
     return Mutation(
         tuple(
@@ -164,7 +172,8 @@ def mutation(mutated: Sequence[inventory_pb2.MutationResult]) -> Mutation:
                 one.holding_queue,
             )
             for one in mutated
-        )
+        ),
+        _calendar_due_time(due_at_ms),
     )
 
 
@@ -214,6 +223,8 @@ class Progress:
     """The number of non-empty queues that an operation on all queues skipped for lack of permission."""
     may_be_incomplete: bool = False
     """True if the operation may have missed messages that moved between queues or were replaced."""
+    due_at: datetime | None = None
+    """The due time that the `calendar` of a reschedule resulted in, or None without one."""
 
     def __bool__(self) -> bool:
         return self.complete and not (self.revoked or self.retries_cancelled or self.failed_removed)
@@ -221,7 +232,8 @@ class Progress:
 
 def progress(step: inventory_pb2.MutationProgress) -> Progress:
     """Converts a protobuf progress report to a `Progress`."""
-    values = {field.name: getattr(step, field.name) for field in fields(Progress) if field.name != "complete"}
+    names = (field.name for field in fields(Progress) if field.name not in ("complete", "due_at"))
+    values = {name: getattr(step, name) for name in names}
     values["holding_queues"] = tuple(step.holding_queues)
     complete = step.done and not (step.skipped or step.queues_denied or step.may_be_incomplete)
-    return Progress(complete=complete, **values)
+    return Progress(complete=complete, due_at=_calendar_due_time(step.due_at_ms), **values)

@@ -5,10 +5,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from typing import Any, Literal, Protocol, TypedDict
 
+from dwell.calendar_timing import CalendarTiming
 from dwell.enums import number
 from dwell.errors import InvalidArgument
 from dwell.times import Duration, epoch_milliseconds, milliseconds
-from dwell.v1 import messages_pb2
+from dwell.v1 import message_pb2, messages_pb2
 
 type Body = Any
 """A message body. `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON."""
@@ -28,8 +29,8 @@ class Named(Protocol):
         """The name of the queue or exchange."""
 
 
-class MessageOptions(TypedDict, total=False):
-    """Optional arguments for publishing a message."""
+class BaseMessageOptions(TypedDict, total=False):
+    """The `MessageOptions` that do not share their name with an argument of a schedule."""
 
     id: str
     """An application-defined ID for recall, replacement and history. It need not be unique. At most 255 bytes."""
@@ -81,6 +82,16 @@ class MessageOptions(TypedDict, total=False):
     """The queue to send a reply to."""
 
 
+class MessageOptions(BaseMessageOptions, total=False):
+    """Optional arguments for publishing a message."""
+
+    calendar: str | CalendarTiming
+    """The calendar that computes the due time, which `Published.due_at` reports. A name alone waits for its next opening.
+
+    The queue's default delay does not apply. Cannot be combined with `max_wait`.
+    """
+
+
 def encode(body: Body) -> tuple[bytes, str]:
     """Returns the encoded body and its MIME type. Raises `TypeError` if the body cannot be serialized."""
     if isinstance(body, (bytes, bytearray, memoryview)):
@@ -124,6 +135,7 @@ def outgoing(
     max_wait: Duration | None = None,
     delay: Duration | None = None,
     due_at: datetime | None = None,
+    calendar: str | CalendarTiming | None = None,
     ttl: Duration | None = None,
     expires_at: datetime | None = None,
     priority: int = 0,
@@ -167,6 +179,8 @@ def outgoing(
         made.timing.delay_ms = milliseconds(delay, "delay")
     if due_at is not None:
         made.timing.due_at_ms = epoch_milliseconds(due_at, "due_at")
+    if calendar is not None:
+        made.calendar.CopyFrom(calendar_timing(calendar))
     if ttl is not None:
         made.timing.ttl_ms = milliseconds(ttl, "ttl")
     if expires_at is not None:
@@ -178,6 +192,17 @@ def outgoing(
             raise InvalidArgument("`max_wait` requires `on_conflict`")
         made.on_conflict.max_wait_ms = milliseconds(max_wait, "max_wait", positive=True)
     return made
+
+
+def calendar_timing(calendar: str | CalendarTiming) -> message_pb2.CalendarTiming:
+    """Builds the protobuf form of a message's calendar."""
+    timing = calendar if isinstance(calendar, CalendarTiming) else CalendarTiming(calendar)
+    return message_pb2.CalendarTiming(
+        name=require_text("calendar", timing.name),
+        time_zone=require_text("time_zone", timing.time_zone),
+        working_time_ms=milliseconds(timing.working_time, "working_time"),
+        working_days=require_integer("working_days", timing.working_days),
+    )
 
 
 def checked(headers: Mapping[str, str] | None) -> Mapping[str, str] | None:

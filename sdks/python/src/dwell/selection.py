@@ -4,10 +4,11 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Literal, TypedDict
 
+from dwell.calendar_timing import CalendarTiming
 from dwell.enums import number
 from dwell.errors import InvalidArgument
 from dwell.outcomes import Published
-from dwell.outgoing import checked, require_text
+from dwell.outgoing import calendar_timing, checked, require_text
 from dwell.received import Handle, Received, StoredMessage
 from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, message_pb2
@@ -109,11 +110,16 @@ def target(
     return inventory_pb2.Target(queue=queue, sequences=inventory_pb2.Sequences(sequences=sequences), revoke=revoke)
 
 
-def new_time(delay: Duration | None, due_at: datetime | None) -> inventory_pb2.NewTime:
-    """Builds a protobuf due time. Raises `InvalidArgument` unless exactly one argument is given."""
-    if (delay is None) == (due_at is None):
+def new_time(
+    delay: Duration | None, due_at: datetime | None, calendar: str | CalendarTiming | None
+) -> inventory_pb2.NewTime:
+    """Builds a protobuf due time. Raises `InvalidArgument` if nothing is given, or both `delay` and `due_at`."""
+    if delay is not None and due_at is not None:
         raise InvalidArgument("specify exactly one of `delay` and `due_at`")
-    if delay is not None:
-        return inventory_pb2.NewTime(delay_ms=milliseconds(delay, "delay"))
-    assert due_at is not None
-    return inventory_pb2.NewTime(due_at_ms=epoch_milliseconds(due_at, "due_at"))
+    if delay is None and due_at is None and calendar is None:
+        raise InvalidArgument("specify exactly one of `delay` and `due_at`, or a `calendar`")
+    return inventory_pb2.NewTime(
+        delay_ms=None if delay is None else milliseconds(delay, "delay"),
+        due_at_ms=None if due_at is None else epoch_milliseconds(due_at, "due_at"),
+        calendar=None if calendar is None else calendar_timing(calendar),
+    )

@@ -23,12 +23,28 @@ export interface Handle {
   sequence: number;
 }
 
+/**
+ * A calendar that computes a due time, once. It starts from `delay`, `dueAt` or now, counts the working delay if there is
+ * one, and moves to the first open instant.
+ */
+export interface CalendarTiming {
+  name: string;
+  /** The recipient's IANA time zone, which replaces the calendar's. */
+  timeZone?: string;
+  /** A delay that counts only the time during which the calendar is open. */
+  workingTime?: Duration;
+  /** A delay in working days. Cannot be combined with `workingTime`. */
+  workingDays?: number;
+}
+
 /** The properties and timing of a message. Strings are limited to 255 bytes, and durations to 10 years. */
 export interface MessageOptions {
   /** The time until the message is due. Cannot be combined with `dueAt`. Defaults to the queue's `defaultDelay`. */
   delay?: Duration;
   /** The due time. A time in the past makes the message ready immediately. */
   dueAt?: Date;
+  /** The calendar that computes the due time. A name alone waits for its next opening. Excludes `maxWait`. */
+  calendar?: string | CalendarTiming;
   /** The time for which the message may wait once it is due. */
   ttl?: Duration;
   /** The time at which the message expires, unless it is leased. */
@@ -69,6 +85,8 @@ export interface Published {
   originalState?: EnumName<typeof OriginalState>;
   /** The effect of `onConflict`. `capped` is true if `maxWait` shortened the delay. */
   conflict?: { outcome: EnumName<typeof ConflictOutcome>; dueAt: Date; capped: boolean };
+  /** The due time that `calendar` resulted in. A duplicate has that of its original. */
+  dueAt?: Date;
 }
 
 const EMPTY = Buffer.alloc(0);
@@ -79,7 +97,7 @@ export function encodeMessage(
   options: MessageOptions,
   exchange = "",
 ): PublishMessage {
-  const { delay, dueAt, ttl, expiresAt, id, onConflict, maxWait, dedupeId, unique, ...properties } = options;
+  const { delay, dueAt, ttl, expiresAt, id, onConflict, maxWait, dedupeId, unique, calendar, ...properties } = options;
   const { priority = 0, group, kind, headers, contentType, correlationId, replyTo, ...rest } = properties;
   rejectUnknown(rest);
   if (delay !== undefined && dueAt !== undefined)
@@ -109,6 +127,7 @@ export function encodeMessage(
       wasHeld: false,
       wasReceived: false,
     },
+    calendar: encodeCalendar(calendar),
     onConflict: onConflict && {
       action: enumValue(ConflictAction, onConflict, "onConflict"),
       maxWaitMs: optionalMilliseconds(maxWait, "maxWait") ?? 0n,
@@ -123,6 +142,24 @@ export function encodeMessage(
     additionalRoutingKeys: [],
     clientAddress: "",
   };
+}
+
+export function encodeCalendar(calendar: MessageOptions["calendar"]): proto.CalendarTiming | undefined {
+  if (calendar === undefined) return undefined;
+  const timing: CalendarTiming = typeof calendar === "string" ? { name: calendar } : { ...calendar };
+  const { name, timeZone, workingTime, workingDays = 0, ...rest } = timing;
+  rejectUnknown(rest);
+  return {
+    name: text(name, "calendar.name"),
+    timeZone: text(timeZone, "calendar.timeZone"),
+    workingTimeMs: optionalMilliseconds(workingTime, "calendar.workingTime") ?? 0n,
+    workingDays: integer(workingDays, "calendar.workingDays"),
+  };
+}
+
+/** Returns the `dueAt` property of a result, which exists only if a calendar has computed it. */
+export function decodeDueAt(dueAtMs: bigint): { dueAt?: Date } {
+  return dueAtMs ? { dueAt: toDate(dueAtMs) } : {};
 }
 
 export function encodeHeaders(headers: MessageOptions["headers"]): Record<string, string> {
@@ -143,7 +180,8 @@ export function decodeResult(result: PublishResult): [Published, ...Published[]]
   if (outcome === PublishOutcome.REJECTED) {
     throw new QueueFull(result.explanation || `queue \`${queue}\` is full`, { metadata: { queue } });
   }
-  return [decodeCopy(result), ...result.additional.map(decodeCopy)];
+  const decode = (copy: PublishCopy) => ({ ...decodeCopy(copy), ...decodeDueAt(result.dueAtMs) });
+  return [decode(result), ...result.additional.map(decode)];
 }
 
 function decodeCopy(copy: PublishCopy): Published {

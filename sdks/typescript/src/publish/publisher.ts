@@ -1,6 +1,13 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { onAbort } from "../abort.js";
-import { FailedPrecondition, InvalidArgument, OutcomeUnknown, ResourceExhausted, Unavailable } from "../errors.js";
+import {
+  FailedPrecondition,
+  InvalidArgument,
+  NotFound,
+  OutcomeUnknown,
+  ResourceExhausted,
+  Unavailable,
+} from "../errors.js";
 import { MessagesService, type PublishMessage, type PublishResult } from "../generated/dwell/v1/messages.js";
 import { injectContext } from "../tracing.js";
 import type { Transport } from "../transport/transport.js";
@@ -124,7 +131,7 @@ export class Publisher {
         else entry.reject(new OutcomeUnknown("the server's response has no result for this message"));
       });
     } catch (error) {
-      if (batch.length > 1 && (error instanceof InvalidArgument || error instanceof FailedPrecondition)) {
+      if (batch.length > 1 && concernsOneMessage(error)) {
         // One invalid message fails the whole request. Bisecting finds it and stores the others.
         await this.#send(batch.slice(0, batch.length >> 1));
         await this.#send(batch.slice(batch.length >> 1));
@@ -133,4 +140,10 @@ export class Publisher {
       }
     }
   }
+}
+
+/** Returns whether a batch may have been refused because of only one of its messages. */
+function concernsOneMessage(error: unknown): boolean {
+  if (error instanceof NotFound) return error.reason === "CALENDAR_NOT_FOUND";
+  return error instanceof InvalidArgument || error instanceof FailedPrecondition;
 }

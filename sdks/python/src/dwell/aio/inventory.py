@@ -4,6 +4,7 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any, Unpack
 
+from dwell.calendar_timing import CalendarTiming
 from dwell.error_groups import ErrorGroups, error_groups_from_proto
 from dwell.errors import InvalidArgument, Unavailable
 from dwell.outcomes import Progress, progress
@@ -103,6 +104,7 @@ class Inventory:
         *,
         delay: Duration | None = None,
         due_at: datetime | None = None,
+        calendar: str | CalendarTiming | None = None,
         all: bool = False,
         dry_run: bool = False,
         revoke: bool = False,
@@ -110,7 +112,7 @@ class Inventory:
         **conditions: Unpack[Filter],
     ) -> Progress:
         """Reschedules all messages that match the conditions. See `recall_matching`."""
-        time = new_time(delay, due_at)
+        time = new_time(delay, due_at, calendar)
         return await self._mutate_matching(
             methods.RESCHEDULE_MATCHING, all, dry_run, revoke, on_progress, conditions, time=time
         )

@@ -9,6 +9,7 @@ from typing import Any, Self, Unpack
 from dwell.aio.consumer import Consumer
 from dwell.aio.inventory import Inventory
 from dwell.aio.message import Message
+from dwell.calendar_timing import CalendarTiming
 from dwell.errors import DwellError, OutcomeUnknown
 from dwell.history import History, JobHistory, history_from_proto, job_history_from_proto
 from dwell.outcomes import Mutation, Progress, Published, mutation, published
@@ -230,14 +231,16 @@ class Queue(Inventory):
         id: str | None = None,
         delay: Duration | None = None,
         due_at: datetime | None = None,
+        calendar: str | CalendarTiming | None = None,
         revoke: bool = False,
     ) -> Mutation:
         """Reschedules a message, or all messages with the given `id`.
 
-        Specify either `delay` (from now) or `due_at`. The result is truthy only on success. A failed job is not
-        changed; use `retry`.
+        Specify either `delay` (from now) or `due_at`, a `calendar`, or both. The result is truthy only on success. A
+        failed job is not changed; use `retry`.
         """
-        return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=new_time(delay, due_at))
+        selected = self._target(message, id, revoke)
+        return await self._mutate(methods.RESCHEDULE, selected, time=new_time(delay, due_at, calendar))
 
     async def retry(self, message: MessageRef | None = None, *, id: str | None = None) -> Mutation:
         """Runs a failed job again with all its attempts, or all failed jobs with the given `id`.
@@ -291,7 +294,7 @@ class Queue(Inventory):
                 raise OutcomeUnknown(f"interrupted after {len(mutated)} messages; call again: {error}") from error
             mutated.extend(response.mutated)
             if not response.has_more:
-                return mutation(mutated)
+                return mutation(mutated, response.due_at_ms)
             target.after = response.mutated[-1].handle.sequence
 
     async def browse(self, *, with_bodies: bool = False, **conditions: Unpack[Filter]) -> AsyncIterator[StoredMessage]:

@@ -3,7 +3,7 @@
 from datetime import datetime
 from typing import Self, Unpack
 
-from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
+from dwell.outgoing import BaseMessageOptions, Body, Named, name_of, outgoing
 from dwell.schedules import (
     Firing,
     Misfire,
@@ -59,7 +59,7 @@ class Schedule:
         overlap: Overlap = "allow",
         replace: bool = False,
         paused: bool = False,
-        **options: Unpack[MessageOptions],
+        **options: Unpack[BaseMessageOptions],
     ) -> Self:
         """Creates a schedule that publishes `body` at the times given by `cron`, `every` or `dates`.
 

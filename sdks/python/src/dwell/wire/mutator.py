@@ -18,7 +18,7 @@ from dwell.wire.status import from_failure
 _BATCH_CALLS_MAX = 256
 """The API's limit on requests per batch."""
 _TARGET_BYTES_MAX = 400
-"""The maximum size of a batched call's target. It keeps a full batch within the API's size limit."""
+"""The maximum size of a batched call's target and calendar. It keeps a full batch within the API's size limit."""
 _IN_FLIGHT_MAX = 4
 """The number of requests in flight at which calls wait and form a larger batch."""
 _WAIT_STEP_S = 0.01
@@ -63,7 +63,7 @@ class Mutator:
         self, method: Method[Any, inventory_pb2.MutationResponse], request: Any
     ) -> inventory_pb2.MutationResponse:
         """Gives a request a producer sequence number, sends it, and returns its own response."""
-        if self.is_idle or method.path not in _FIELDS or not _is_batchable(request.target):
+        if self.is_idle or method.path not in _FIELDS or not _is_batchable(request):
             return await self._send_alone(method, request)
 
         loop = asyncio.get_running_loop()
@@ -172,5 +172,9 @@ class Mutator:
             return sent
 
 
-def _is_batchable(target: inventory_pb2.Target) -> bool:
-    return target.HasField("message_id") and not target.forget_history and target.ByteSize() <= _TARGET_BYTES_MAX
+def _is_batchable(request: inventory_pb2.RecallRequest | inventory_pb2.RescheduleRequest) -> bool:
+    target = request.target
+    size = target.ByteSize()
+    if isinstance(request, inventory_pb2.RescheduleRequest):
+        size += request.time.calendar.ByteSize()
+    return target.HasField("message_id") and not target.forget_history and size <= _TARGET_BYTES_MAX

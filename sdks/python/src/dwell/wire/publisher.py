@@ -145,7 +145,9 @@ class Publisher:
         try:
             results = (await self._producers.number(call)).results
         except DwellError as error:
-            if len(batch) > 1 and not isinstance(error, _BATCH_WIDE_ERRORS):
+            # The messages share their destination, but not their calendar.
+            is_batch_wide = isinstance(error, _BATCH_WIDE_ERRORS) and error.reason != "CALENDAR_NOT_FOUND"
+            if len(batch) > 1 and not is_batch_wide:
                 # The batch was rejected because it is too large or contains an invalid message, so retry each half
                 # separately.
                 middle = len(batch) // 2
