@@ -248,7 +248,7 @@ fn options(mut message: PublishMessage, arguments: &mut Arguments) -> anyhow::Re
 }
 
 fn calendar(arguments: &mut Arguments) -> anyhow::Result<Option<CalendarTiming>> {
-    let Some(mut fields) = arguments.find("calendar")?.map(Arguments) else { return Ok(None) };
+    let Some(mut fields) = arguments.find::<Arguments>("calendar")? else { return Ok(None) };
     let timing = CalendarTiming {
         name: fields.take("name")?,
         time_zone: fields.text("time_zone")?,

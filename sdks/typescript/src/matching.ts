@@ -39,7 +39,8 @@ export interface Filter {
   retrying?: boolean;
 }
 
-type Count = Exclude<keyof proto.MutationProgress, "done" | "notFound" | "mayBeIncomplete" | "holdingQueues" | "dueAtMs">;
+type NotCount = "done" | "notFound" | "mayBeIncomplete" | "holdingQueues" | "dueAtMs";
+type Count = Exclude<keyof proto.MutationProgress, NotCount>;
 type Counts = { [Name in keyof Pick<proto.MutationProgress, Count>]: number };
 
 /** The cumulative counts of a bulk operation. They omit the work of an attempt whose responses were all lost. */

@@ -52,8 +52,9 @@ function messageJson(message: MessageContent | undefined): Json {
 
 function publishedJson(copies: Published[]): Json {
   const { duplicate = false, originalState = "", conflict, dueAt } = copies[0] ?? {};
-  const effect = { conflict: conflict?.outcome ?? null, capped: conflict?.capped ?? false, dueAt: dueAt?.getTime() ?? null };
-  return { queues: copies.map(({ handle }) => handle.queue), duplicate, originalState, ...effect };
+  const effect = { conflict: conflict?.outcome ?? null, capped: conflict?.capped ?? false };
+  const queues = copies.map(({ handle }) => handle.queue);
+  return { queues, duplicate, originalState, dueAt: dueAt?.getTime() ?? null, ...effect };
 }
 
 /** Checks that an operation has no arguments left that the runner would ignore. */

@@ -2,6 +2,8 @@
 
 use dwell_proto::v1;
 use dwell_proto::v1::calendars_client::CalendarsClient;
+use dwell_proto::v1::inventory_client::InventoryClient;
+use dwell_proto::v1::messages_client::MessagesClient;
 use tonic::Code;
 
 use crate::api::cluster::client_of_a_follower;
@@ -68,4 +70,28 @@ async fn a_preview_has_the_openings_and_the_due_time_in_the_zone_of_the_recipien
         let status = calendars.preview_calendar(request).await.unwrap_err();
         assert!(status.code() == Code::InvalidArgument && status.message().contains(field), "{field}: {status}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_and_a_bulk_reschedule_return_the_due_time_of_their_calendar() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    CalendarsClient::new(client.channel.clone()).declare_calendar(declare(daily("09:00"), 0)).await.unwrap();
+    client.declare("q", v1::QueueSettings::default()).await;
+    let days = |working_days| v1::CalendarTiming { name: "office".into(), working_days, ..Default::default() };
+
+    let calendar = Some(Box::new(days(1)));
+    let messages = vec![v1::PublishMessage { routing_key: "q".into(), calendar, ..Default::default() }];
+    let published =
+        MessagesClient::new(client.channel.clone()).publish(v1::PublishRequest { messages, producer: None }).await;
+    let first_ms = published.unwrap().into_inner().results[0].due_at_ms;
+    assert!((9..17).contains(&(first_ms / HOUR_MS % 24)), "{first_ms}");
+
+    let request = v1::RescheduleMatchingRequest {
+        selection: Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() }),
+        time: Some(v1::NewTime { visible: Some(v1::new_time::Visible::DueAtMs(first_ms)), calendar: Some(days(2)) }),
+    };
+    let mut inventory = InventoryClient::new(client.channel.clone());
+    let mut steps = inventory.reschedule_matching(request).await.unwrap().into_inner();
+    let progress = steps.message().await.unwrap().unwrap();
+    assert_eq!((progress.mutated, progress.due_at_ms), (1, first_ms + 48 * HOUR_MS));
 }
