@@ -46,7 +46,9 @@ pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: 
     let (mut step, mut system) = Step::new(state, store);
     match stamp.settings {
         Some(changes) if changes != step.clock.changes() => {
-            cluster_time::follow(&mut step, &mut system, stamp.at_ms, changes)
+            cluster_time::follow(&mut step, &mut system, stamp.at_ms, changes);
+            // The change may have opened a queue, and the entry may have no commands.
+            follow_up::run(&mut step)?;
         }
         _ => step.clock.advance(stamp.at_ms),
     }

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use super::error::ApplyResult;
+use super::message::gate;
 use super::step::Step;
 use crate::calendar::{Calendar, InvalidCalendar};
 use crate::command::{DeclareCalendar, DeleteCalendar};
@@ -85,6 +86,12 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteCalendar) -> Apply
 
 /// Adjusts queues and schedules after a declaration or a time zone database update has changed the meaning of
 /// calendars. The step already has the new calendars and the new database. Published messages keep their due times.
-pub fn on_changed(_step: &mut Step<'_, impl Store>, _changed: &ChangedCalendars) -> StoreResult<()> {
+pub fn on_changed(step: &mut Step<'_, impl Store>, changed: &ChangedCalendars) -> StoreResult<()> {
+    let queue_ids: Vec<u64> =
+        step.queues.with_calendar(|name| changed.contains_key(name)).map(|queue| queue.id).collect();
+    for queue_id in queue_ids {
+        gate::update(step, queue_id);
+    }
+
     Ok(())
 }

@@ -34,7 +34,7 @@ impl LeaseHandler<'_> {
         debug_assert!(self.queue.leases.get(sequence).is_none(), "message {sequence} is already leased");
         debug_assert!(!self.queue.leases.is_successor(sequence), "message {sequence} must wait for an earlier version");
         debug_assert!(!ticket.is_expired(self.clock.now_ms()), "message {sequence} has expired");
-        debug_assert!(!self.queue.settings().paused && self.queue.free_slots() > 0, "the queue may not deliver");
+        debug_assert!(self.queue.is_open(self.clock) && self.queue.free_slots() > 0, "the queue may not deliver");
         let token = self.meta.next(Counter::LeaseToken);
         let deadline_ms = self.deadline(consumer, timeout_ms);
         let settings = self.queue.settings();

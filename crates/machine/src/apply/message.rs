@@ -16,6 +16,7 @@ mod ready;
 
 pub(crate) mod lease;
 
+pub(crate) mod gate;
 pub(crate) mod throttle;
 pub(crate) mod drain;
 

@@ -4,7 +4,7 @@
 use super::admin::cluster_time;
 use super::consume::{lease_expiry, session};
 use super::error::ApplyResult;
-use super::message::{delay, dispatch, drain, failed, follow_up, retention, throttle, ttl_expiry};
+use super::message::{delay, dispatch, drain, failed, follow_up, gate, retention, throttle, ttl_expiry};
 use super::schedule::firing;
 use super::step::Step;
 use super::storage_limits;
@@ -195,6 +195,7 @@ fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: Timer
         TimerKind::Schedule => firing::on_timer(step, timer.queue, timer.at_ms)?,
         TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue)?,
         TimerKind::Throttle => throttle::on_queue_timer(step, timer.queue),
+        TimerKind::Gate => gate::on_timer(step, timer.queue),
         TimerKind::Group => throttle::on_group_timer(step, timer)?,
         TimerKind::Failed => failed::trim(step, timer.queue)?,
         TimerKind::Drain => drain::on_timer(step, timer.queue)?,

@@ -9,7 +9,7 @@ use super::machine::Machine;
 use crate::command::{Due, PublishMessage};
 use crate::limits::{FIRINGS_FORECAST_MAX, ROUTING_COST_MAX, SCHEDULES_FORECAST_MAX};
 use crate::record::Counts;
-use crate::state::{Clock, Queue, Schedule, State, due_before};
+use crate::state::{Clock, OpeningHours, Queue, Schedule, State, due_before};
 use crate::store::{StoreRead, StoreResult};
 
 /// A forecast of the number of messages that will become due in a queue.
@@ -47,6 +47,8 @@ impl DueCount {
 impl Machine {
     /// Returns a queue's current message counts and the number of messages that will be due within each horizon,
     /// measured from `now_ms`. Returns `None` if the queue does not exist.
+    ///
+    /// A message that becomes due while the queue is closed, or in a pause with an end, counts from the next opening.
     pub fn forecast(
         &self,
         store: &impl StoreRead,
@@ -55,6 +57,26 @@ impl Machine {
         horizons_ms: &[u64],
     ) -> StoreResult<Option<Forecast>> {
         let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
+        let hours = OpeningHours::new(queue.settings(), &self.state.calendars);
+        let open_ms: Vec<_> = horizons_ms.iter().map(|horizon_ms| hours.open_within(now_ms, *horizon_ms)).collect();
+        let counted_ms: Vec<u64> = open_ms.iter().flatten().copied().collect();
+        let mut counted = self.count_due(store, queue, now_ms, &counted_ms)?.into_iter();
+
+        let due = horizons_ms.iter().zip(open_ms).map(|(&horizon_ms, open_ms)| {
+            let closed = DueCount { horizon_ms, messages: 0, firings: 0, exact: true };
+            open_ms.and_then(|_| counted.next()).map_or(closed, |count| DueCount { horizon_ms, ..count })
+        });
+        Ok(Some(Forecast { counts: queue.counts(), due: due.collect() }))
+    }
+
+    /// Counts what becomes due within each horizon, whether or not the queue is open.
+    fn count_due(
+        &self,
+        store: &impl StoreRead,
+        queue: &Queue,
+        now_ms: u64,
+        horizons_ms: &[u64],
+    ) -> StoreResult<Vec<DueCount>> {
         let (schedules, is_complete) = schedules_reaching(&self.state, queue);
         let mut due = Vec::with_capacity(horizons_ms.len());
         let last_ms = now_ms.saturating_add(horizons_ms.iter().copied().max().unwrap_or(0));
@@ -74,7 +96,7 @@ impl Machine {
                 count.firings = count.firings.min(limit);
             }
         }
-        Ok(Some(Forecast { counts: queue.counts(), due }))
+        Ok(due)
     }
 }
 

@@ -49,7 +49,7 @@ impl PeriodCounts {
         let is_large = scheduled >= LARGE_QUEUE_MESSAGES;
         let is_long = (range_ms.end - range_ms.start) / self.aligned.width_ms() > COUNTS_MAX;
         let resolution = if is_large && is_long { Resolution::COARSEST } else { self.aligned };
-        if scheduled > 0 {
+        if scheduled > 0 && !range_ms.is_empty() {
             self.pending.push(Read { queue_id: queue.id, resolution, range_ms });
         }
     }

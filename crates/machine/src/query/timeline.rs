@@ -3,9 +3,13 @@
 //! Buckets are periods of local time. Their message counts are exact sums of stored counts, so no message or index row
 //! is read, except to find what delayed exchanges hold for a single queue.
 //!
+//! Work that becomes due while its queue is closed counts in the bucket of the next opening. For such a queue, each
+//! bucket therefore has its own range of due times, which ends with the last open time before the bucket's end.
+//!
 //! The work is split into steps, because a read blocks the state machine.
 
 use std::ops::{Bound, Range};
+use std::sync::Arc;
 
 use super::forecast::schedules_reaching;
 use super::held_count::HeldCount;
@@ -14,7 +18,7 @@ use super::period_counts::PeriodCounts;
 use crate::command::Pattern;
 use crate::record::Counts;
 use crate::recurrence::periods::Periods;
-use crate::state::{Clock, Queue, Schedule};
+use crate::state::{Clock, OpeningHours, Queue, Schedule};
 use crate::store::{StoreRead, StoreResult};
 
 /// The number of due times that are computed per schedule. Later ones are extrapolated.
@@ -23,6 +27,8 @@ const FIRINGS_MAX: u64 = 1500;
 const QUEUES_MAX: usize = 50;
 /// The cost at which a step ends. One unit is a name, a count or a due time, and takes at most about a microsecond.
 const STEP_COST: u64 = 5000;
+/// The cost of searching a queue's opening hours for the edge of one bucket.
+const EDGE_COST: u64 = 4;
 /// The cost at which the remaining queues and schedules are omitted.
 const TOTAL_COST_MAX: u64 = 2_000_000;
 
@@ -50,19 +56,19 @@ pub struct TimelineBucket {
     pub start_ms: u64,
     /// The exclusive end.
     pub end_ms: u64,
-    /// The number of scheduled messages that become due.
+    /// The number of scheduled messages that become due, and of the messages that wait for an opening in the interval.
     pub messages: u64,
     /// The number of times that a schedule is due.
     pub firings: u64,
 }
 
 impl Timeline {
-    /// Adds up to `left` evenly spaced firings in `range_ms`.
-    fn extrapolate(&mut self, range_ms: Range<u64>, interval_ms: u64, left: u64) {
+    /// Adds up to `left` evenly spaced firings in `range_ms`. `periods` has the due times of each bucket.
+    fn extrapolate(&mut self, periods: &Periods, range_ms: Range<u64>, interval_ms: u64, left: u64) {
         let before =
             |at_ms: u64| at_ms.min(range_ms.end).saturating_sub(range_ms.start).div_ceil(interval_ms).min(left);
-        for bucket in &mut self.buckets {
-            bucket.firings += before(bucket.end_ms) - before(bucket.start_ms);
+        for (bucket, due_ms) in self.buckets.iter_mut().zip(periods.ranges_ms()) {
+            bucket.firings += before(due_ms.end) - before(due_ms.start);
         }
     }
 
@@ -103,7 +109,10 @@ enum Cursor {
 #[derive(Debug)]
 pub struct TimelineScan {
     timeline: Timeline,
-    periods: Periods,
+    /// The intervals of the buckets.
+    intervals: Arc<Periods>,
+    /// The due times that count toward each bucket, for the current queue or schedule.
+    periods: Arc<Periods>,
     /// The queue that is being counted, and its total so far. It is completed before `cursor` moves on.
     current: Option<(String, u64)>,
     reads: PeriodCounts,
@@ -119,7 +128,9 @@ impl TimelineScan {
         let timeline = Timeline { buckets: periods.ranges_ms().map(bucket).collect(), ..Timeline::default() };
         let cursor = queue.map_or(Cursor::AllQueues(String::new()), Cursor::Queue);
         let reads = PeriodCounts::new(&periods);
-        TimelineScan { timeline, periods, current: None, reads, shared: None, cursor, cost: 0 }
+        let periods = Arc::new(periods);
+        let intervals = Arc::clone(&periods);
+        TimelineScan { timeline, intervals, periods, current: None, reads, shared: None, cursor, cost: 0 }
     }
 
     /// Performs a few milliseconds of work, and returns the timeline once it is complete.
@@ -151,7 +162,8 @@ impl TimelineScan {
 
     fn add_only_queue(&mut self, machine: &Machine, store: &impl StoreRead, name: &str) -> StoreResult<Cursor> {
         let Some(queue) = machine.state.queues.find(name) else { return Ok(Cursor::Done) };
-        self.start_queue(queue);
+        self.follow_hours(machine, Some(queue));
+        self.start_queue(machine, queue);
         self.add_held(machine, store, queue)?;
         let (schedules, is_complete) = schedules_reaching(&machine.state, queue);
         self.timeline.truncated |= !is_complete;
@@ -162,6 +174,10 @@ impl TimelineScan {
     fn add_held(&mut self, machine: &Machine, store: &impl StoreRead, queue: &Queue) -> StoreResult<()> {
         let queues = &machine.state.queues;
         let range_ms = self.periods.range_ms();
+        if range_ms.is_empty() {
+            return Ok(());
+        }
+
         let held = HeldCount::new(store, machine.state.contents(queue.id), range_ms.clone())?;
         self.timeline.messages_estimated = !held.covers(range_ms.end);
         self.timeline.truncated = held.is_truncated;
@@ -197,7 +213,9 @@ impl TimelineScan {
             }
             self.cost += 1;
             if is_visible(name) {
-                self.start_queue(&queues[*id]);
+                let queue = &queues[*id];
+                self.follow_hours(machine, (queue.counts().scheduled > 0).then_some(queue));
+                self.start_queue(machine, queue);
             }
         }
         Ok(Cursor::AllSchedules(String::new()))
@@ -217,14 +235,49 @@ impl TimelineScan {
             }
             self.cost += 1;
             let message = &schedules[*id].row().definition.message;
-            if is_visible(name) || message.exchange.is_empty() && is_visible(&message.routing_key) {
+            let has_visible_queue = message.exchange.is_empty() && is_visible(&message.routing_key);
+            if is_visible(name) || has_visible_queue {
+                let queue = machine.state.queues.find(&message.routing_key).filter(|_| has_visible_queue);
+                self.follow_hours(machine, queue);
                 self.add_schedule(&schedules[*id], &machine.state.clock);
             }
         }
         Cursor::Done
     }
 
-    fn start_queue(&mut self, queue: &Queue) {
+    /// Assigns due times to buckets by the opening hours of `queue`. No reads may be pending.
+    fn follow_hours(&mut self, machine: &Machine, queue: Option<&Queue>) {
+        let periods = match queue.and_then(|queue| opening_hours(machine, queue)) {
+            None if Arc::ptr_eq(&self.periods, &self.intervals) => return,
+            None => Arc::clone(&self.intervals),
+            Some(hours) => {
+                self.cost += EDGE_COST * self.intervals.edges_ms().len() as u64;
+                Arc::new(due_periods(&self.intervals, hours))
+            }
+        };
+
+        self.reads = PeriodCounts::new(&periods);
+        self.periods = periods;
+    }
+
+    /// Adds the ready messages of a closed queue to the bucket in which it opens, and returns how many it has added.
+    fn add_backlog(&mut self, machine: &Machine, queue: &Queue) -> u64 {
+        if queue.is_open(&machine.state.clock) || queue.settings().paused {
+            return 0;
+        }
+
+        self.cost += EDGE_COST;
+        let opens_at_ms = OpeningHours::new(queue.settings(), &machine.state.calendars).next_opening(machine.now_ms());
+        let bucket = opens_at_ms.and_then(|at_ms| self.intervals.containing(at_ms..at_ms.saturating_add(1)));
+        let Some(index) = bucket else { return 0 };
+
+        let ready = queue.counts().ready;
+        self.timeline.buckets[index].messages += ready;
+        ready
+    }
+
+    fn start_queue(&mut self, machine: &Machine, queue: &Queue) {
+        let backlog = self.add_backlog(machine, queue);
         let counts = queue.counts();
         let timeline = &mut self.timeline;
         timeline.counts.scheduled += counts.scheduled;
@@ -233,7 +286,7 @@ impl TimelineScan {
         timeline.counts.retained += counts.retained;
         timeline.counts.failed += counts.failed;
         timeline.counts.bytes += counts.bytes;
-        self.current = Some((queue.name.clone(), 0));
+        self.current = Some((queue.name.clone(), backlog));
         self.reads.push(queue, &self.periods);
     }
 
@@ -257,7 +310,7 @@ impl TimelineScan {
             return Ok(false);
         }
         if let Some(Shared { held, totals, .. }) = self.shared.take() {
-            for (index, range_ms) in self.periods.ranges_ms().enumerate() {
+            for (index, range_ms) in self.periods.ranges_ms().enumerate().filter(|(_, range_ms)| !range_ms.is_empty()) {
                 add(index, held.share(range_ms, totals[index]));
             }
         }
@@ -288,13 +341,41 @@ impl TimelineScan {
                     ((due_ms - first_ms.unwrap_or(due_ms)) / seen).max(1)
                 };
                 let end_ms = Some(definition.end_at_ms).filter(|end_ms| *end_ms > 0);
-                return self.timeline.extrapolate(due_ms..end_ms.unwrap_or(u64::MAX), interval_ms, left - seen);
+                return self.timeline.extrapolate(
+                    &self.periods,
+                    due_ms..end_ms.unwrap_or(u64::MAX),
+                    interval_ms,
+                    left - seen,
+                );
             }
             if let Some(index) = self.periods.containing(due_ms..due_ms + 1) {
                 self.timeline.buckets[index].firings += 1;
             }
         }
     }
+}
+
+/// Returns the times at which a queue's waiting messages can start, or `None` if it is open from now on.
+fn opening_hours<'a>(machine: &'a Machine, queue: &Queue) -> Option<OpeningHours<'a>> {
+    let clock = &machine.state.clock;
+    let hours = OpeningHours::new(queue.settings(), &machine.state.calendars);
+    if hours.is_always_open(clock.now_ms()) {
+        return None;
+    }
+
+    // A closed queue's overdue messages have missed its earlier hours.
+    Some(if queue.is_open(clock) { hours } else { hours.not_before(clock.now_ms()) })
+}
+
+/// Returns the due times of the work that starts in each interval.
+fn due_periods(intervals: &Periods, hours: OpeningHours<'_>) -> Periods {
+    let mut searched_ms = 0;
+    let mut open_until_ms = 0;
+    intervals.with_edges(|edge_ms| {
+        open_until_ms = hours.open_until(searched_ms..edge_ms).unwrap_or(open_until_ms);
+        searched_ms = edge_ms;
+        open_until_ms
+    })
 }
 
 #[cfg(test)]

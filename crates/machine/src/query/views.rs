@@ -31,6 +31,8 @@ pub struct QueueView {
     pub counts: Counts,
     /// The cumulative counters since the queue was created.
     pub totals: Totals,
+    /// Whether the queue is neither paused nor closed by its calendar. Its namespace may still be paused.
+    pub is_open: bool,
     /// The number of ready messages that additional consumers could start, given the queue's groups and limits.
     pub deliverable: u64,
     /// Whether a message that may have crashed a consumer waits for an idle consumer.
@@ -222,11 +224,12 @@ impl Machine {
     }
 
     /// Returns the names of the first `limit` queues in sorted order, each with the time at which the queue's oldest
-    /// ready message started waiting. The time is 0 if no message is ready.
+    /// ready message started waiting, but not before the queue last opened. The time is 0 if no message is ready, or
+    /// if the queue is paused or closed.
     ///
     /// This method performs a bounded number of reads. It takes `&mut self` only to update caches.
     pub fn ready_since(&mut self, store: &impl Store, limit: usize) -> StoreResult<Vec<(String, u64)>> {
-        self.state.queues.ready_since(store, limit)
+        self.state.queues.ready_since(store, &self.state.clock, limit)
     }
 
     fn queue_view(&self, queue: &Queue) -> QueueView {
@@ -240,6 +243,7 @@ impl Machine {
             policies: queue.policies().cloned(),
             counts: queue.counts(),
             totals: queue.totals,
+            is_open: queue.is_open(&self.state.clock),
             deliverable: if self.is_paused() { 0 } else { queue.deliverable(&self.state.clock) },
             has_suspect: queue.ready.has_suspect(),
             is_draining: queue.throttle.drain.is_some_and(|drain| drain.consumer != 0),

@@ -6,7 +6,7 @@ use super::machine::Machine;
 use super::views::ids_by_prefix;
 use crate::command::{Filter, RateLimit};
 use crate::record::{Counts, GroupRecord, MessageRecord, QueueKind, Ticket, Totals};
-use crate::state::{Queue, Suspects, message_records, scan_due};
+use crate::state::{Clock, OpeningHours, Queue, Suspects, message_records, scan_due};
 use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, key};
 
 /// The time after which a ready message is late.
@@ -33,19 +33,27 @@ pub struct Vitals {
     pub created_at_ms: u64,
     /// Whether the queue or its namespace is paused.
     pub is_paused: bool,
+    /// Whether the queue is not paused, but its calendar is closed.
+    pub is_closed: bool,
+    /// The time at which a paused or closed queue will deliver again, if that is known.
+    pub opens_at_ms: Option<u64>,
+    /// The time at which the queue last opened or was resumed, or 0.
+    pub opened_at_ms: u64,
     /// The end of the last [pause](crate::HoldPush) that the queue's push endpoint has asked for, or 0.
     pub push_held_until_ms: u64,
     /// The current message counts.
     pub counts: Counts,
     /// The cumulative counters.
     pub totals: Totals,
-    /// The due time of the oldest waiting message, even if its group holds it back.
+    /// The due time of the oldest waiting message, even if its group holds it back, or `opened_at_ms` if that is later.
+    /// It is `None` while the queue itself is paused or closed.
     pub waiting_since_ms: Option<u64>,
     /// The reason that this message waits. See [`VitalsScan::finds_obstacles`].
     pub obstacle: Option<Obstacle>,
     /// The time within which a due message must succeed.
     pub stalled_after_ms: u64,
-    /// The time since which the oldest leased message has been pending. See [`VitalsScan::finds_obstacles`].
+    /// The time since which the oldest leased message has been pending, or `opened_at_ms` if that is later. See
+    /// [`VitalsScan::finds_obstacles`].
     pub running_since_ms: Option<u64>,
     /// The number of messages that were requeued for an attempt later than `stalled_after_ms` allows.
     pub stalled_retries: u64,
@@ -74,6 +82,8 @@ pub struct Abandonment {
 pub enum Obstacle {
     /// The queue is paused.
     Paused,
+    /// The queue's calendar is closed.
+    Closed,
     /// The namespace is paused. This applies to all its queues, because due messages do not become ready.
     NamespacePaused,
     /// The queue has this many leases, which is its limit.
@@ -172,7 +182,7 @@ struct Probe<'a, S> {
 
 impl<S: StoreRead> Probe<'_, S> {
     fn vitals(&mut self, queue: &Queue, finds_obstacle: bool) -> StoreResult<Vitals> {
-        let (waiting_since_ms, obstacle) = match self.counted(|store, reads| queue.ready.peek_oldest(store, reads))? {
+        let (due_at_ms, obstacle) = match self.counted(|store, reads| queue.ready.peek_oldest(store, reads))? {
             Some((position, ticket)) => {
                 (Some(position.due_at_ms), finds_obstacle.then(|| self.obstacle(queue, position, &ticket)).transpose()?)
             }
@@ -194,15 +204,22 @@ impl<S: StoreRead> Probe<'_, S> {
             has_succeeded_since: queue.successes() != last.successes,
         });
 
+        let withholding = withholding(queue, clock);
+        let has_opening = withholding.is_some() && !queue.settings().paused && !self.machine.is_paused();
+        let next_opening = || OpeningHours::new(queue.settings(), &state.calendars).next_opening(clock.now_ms());
+
         Ok(Vitals {
             id: queue.id,
             name: queue.name.clone(),
             created_at_ms: queue.created_at_ms,
-            is_paused: queue.settings().paused || self.machine.is_paused(),
+            is_paused: withholding == Some(Obstacle::Paused) || self.machine.is_paused(),
+            is_closed: withholding == Some(Obstacle::Closed) && !self.machine.is_paused(),
+            opens_at_ms: has_opening.then(next_opening).flatten(),
+            opened_at_ms: queue.opened_at_ms(),
             push_held_until_ms: queue.push_record().map_or(0, |push| push.held_until_ms),
             counts: queue.counts(),
             totals: queue.totals,
-            waiting_since_ms,
+            waiting_since_ms: due_at_ms.and_then(|due_at_ms| queue.waiting_since_ms(clock, due_at_ms)),
             obstacle: self.machine.is_paused().then_some(Obstacle::NamespacePaused).or(obstacle),
             stalled_after_ms,
             running_since_ms,
@@ -216,15 +233,15 @@ impl<S: StoreRead> Probe<'_, S> {
 
     fn running_since_ms(&mut self, queue: &Queue) -> Option<u64> {
         self.reads += queue.leases.count().min(LEASES_EXAMINED_MAX as u64) / LEASES_PER_READ;
-        queue.leases.pending_since_ms(LEASES_EXAMINED_MAX)
+        queue.leases.pending_since_ms(LEASES_EXAMINED_MAX).map(|since_ms| since_ms.max(queue.opened_at_ms()))
     }
 
     fn obstacle(&mut self, queue: &Queue, oldest: Position, ticket: &Ticket) -> StoreResult<Obstacle> {
         let state = &self.machine.state;
         let settings = queue.settings();
         let roster = &queue.roster;
-        if settings.paused {
-            return Ok(Obstacle::Paused);
+        if let Some(obstacle) = withholding(queue, &state.clock) {
+            return Ok(obstacle);
         }
         if queue.free_slots() == 0 && settings.leases_max() == Some(settings.concurrency_max) {
             return Ok(Obstacle::ConcurrencyLimit(settings.concurrency_max));
@@ -232,7 +249,9 @@ impl<S: StoreRead> Probe<'_, S> {
         // A message that is held back is the cause only if the queue keeps up with the others.
         let is_attended = roster.has_consumers() || queue.leases.count() > 0;
         let others_since_ms = self.counted(|store, reads| queue.ready.ready_since_ms(store, reads))?;
-        let keeps_up = |since_ms: u64| is_attended && since_ms.saturating_add(LATE_AFTER_MS) > state.clock.now_ms();
+        let keeps_up = |since_ms: u64| {
+            is_attended && since_ms.max(queue.opened_at_ms()).saturating_add(LATE_AFTER_MS) > state.clock.now_ms()
+        };
         if others_since_ms.is_none_or(|since_ms| since_ms > oldest.due_at_ms && keeps_up(since_ms))
             && let Some(obstacle) = self.hold(queue, oldest.sequence, ticket)?
         {
@@ -317,6 +336,15 @@ impl<S: StoreRead> Probe<'_, S> {
         self.reads += (usize::MAX - budget) as u64;
         value
     }
+}
+
+/// Returns the reason that a queue is not open.
+fn withholding(queue: &Queue, clock: &Clock) -> Option<Obstacle> {
+    let settings = queue.settings();
+    // A pause lasts until its timer has fired.
+    let is_paused = settings.paused || clock.now_ms() < settings.paused_until_ms || settings.calendar.is_empty();
+    let obstacle = if is_paused { Obstacle::Paused } else { Obstacle::Closed };
+    (!queue.is_open(clock)).then_some(obstacle)
 }
 
 fn is_unattended(queue: &Queue) -> bool {

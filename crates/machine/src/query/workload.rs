@@ -11,7 +11,7 @@ use super::forecast::{DueCount, count_firings, schedules_reaching};
 use super::machine::Machine;
 use crate::apply::overlap::is_unfinished;
 use crate::limits::FIRINGS_FORECAST_MAX;
-use crate::state::{Schedule, id_index};
+use crate::state::{OpeningHours, Schedule, id_index};
 use crate::store::{StoreRead, StoreResult, key};
 
 /// The jobs of a queue that are running, or that are ready or due within a lead time.
@@ -49,7 +49,8 @@ impl Machine {
     /// `waiting` is the number of jobs that unlimited idle workers would start by `now_ms + lead_time_ms`, inclusive,
     /// if no lease ended and no ready job expired meanwhile. The candidates are the ready, scheduled and held messages
     /// and the firings of schedules. A job that expires before it is due, a skipped firing and the jobs of a paused
-    /// queue or namespace are neither waiting nor blocked.
+    /// queue or namespace are neither waiting nor blocked. Nor are those that wait for an opening, or for the end of a
+    /// pause, beyond the lead time.
     ///
     /// A rate limit spreads jobs out, so it admits fewer of them than it has tokens over the lead time:
     ///
@@ -70,9 +71,11 @@ impl Machine {
         let state = &self.state;
         let leased = queue.leases.count();
         let deliverable = queue.ready.deliverable();
-        if queue.settings().paused || self.is_paused() {
+        let open_ms = OpeningHours::new(queue.settings(), &state.calendars).open_within(now_ms, lead_time_ms);
+        let Some(lead_time_ms) = open_ms.filter(|_| !queue.settings().paused && !self.is_paused()) else {
             return Ok(Some(Workload { leased, ..Workload::default() }));
-        }
+        };
+
         let mut tally = Tally::new(state, store, queue, now_ms, lead_time_ms);
         upcoming::count(&mut tally)?;
         add_firings(&mut tally)?;

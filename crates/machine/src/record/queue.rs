@@ -381,6 +381,30 @@ pub(crate) struct ThrottleRecord {
     pub rescan_from: Option<u64>,
     #[prost(message, optional, tag = "5")]
     pub drain: Option<DrainRecord>,
+    /// The gate, or `None` if the queue has no calendar and has never been paused.
+    #[prost(message, optional, tag = "6")]
+    pub gate: Option<GateRecord>,
+}
+
+/// The effect of a queue's pause and calendar on its deliveries. All times are in cluster time.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct GateRecord {
+    /// The time from which nothing is delivered. It is 0 while the queue waits to open, and `None` if it stays open.
+    #[prost(uint64, optional, tag = "1")]
+    pub closes_at_ms: Option<u64>,
+    /// The deadline of the timer that recomputes the gate, or 0 if it is not set.
+    #[prost(uint64, tag = "2")]
+    pub timer_ms: u64,
+    /// The time at which the queue last opened or was resumed, or 0.
+    #[prost(uint64, tag = "3")]
+    pub opened_at_ms: u64,
+}
+
+impl GateRecord {
+    #[inline]
+    pub fn is_open(self, now_ms: u64) -> bool {
+        self.closes_at_ms.is_none_or(|closes_at_ms| now_ms < closes_at_ms)
+    }
 }
 
 /// The state of a queue in which a suspect waits for an idle consumer.

@@ -38,7 +38,7 @@ pub enum PeriodsError {
 /// One or more consecutive periods of local time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Periods {
-    /// The start of each period and the end of the last. They ascend, and are whole minutes.
+    /// The start of each period and the end of the last. They are whole minutes, and never descend.
     edges_ms: Vec<u64>,
 }
 
@@ -84,6 +84,12 @@ impl Periods {
             }
         }
         Err(PeriodsError::OutOfRange)
+    }
+
+    /// Returns as many periods, with other edges. `move_edge` is called for each edge in order. It must return whole
+    /// minutes that never descend, so a period can become empty.
+    pub(crate) fn with_edges(&self, move_edge: impl FnMut(u64) -> u64) -> Periods {
+        Periods { edges_ms: self.edges_ms.iter().copied().map(move_edge).collect() }
     }
 
     /// Returns the range of each period, in milliseconds since the Unix epoch.

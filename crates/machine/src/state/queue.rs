@@ -421,7 +421,7 @@ impl Queue {
             ticket.pending_since_ms = due_at_ms.max(1);
         }
 
-        let pending_ms = retry_at_ms.saturating_sub(ticket.pending_since_ms);
+        let pending_ms = retry_at_ms.saturating_sub(ticket.pending_since_ms.max(self.opened_at_ms()));
         self.set_stalled_retry(ticket, pending_ms >= self.settings.effective_stalled_after_ms());
     }
 
@@ -532,10 +532,26 @@ impl Queue {
         key::priority(priority.min(self.settings.priority_max.unwrap_or(u32::MAX)))
     }
 
-    /// Returns `true` if the queue has a message to deliver and is not paused.
+    /// Returns whether the queue is neither paused nor closed by its calendar.
     #[inline]
-    pub fn has_deliverable(&self) -> bool {
-        !self.settings.paused && self.ready.has_deliverable()
+    pub fn is_open(&self, clock: &Clock) -> bool {
+        !self.settings.paused && self.throttle.gate.is_none_or(|gate| gate.is_open(clock.now_ms()))
+    }
+
+    /// Returns the time at which the queue last opened or was resumed, or 0. No earlier wait counts as lateness.
+    pub fn opened_at_ms(&self) -> u64 {
+        self.throttle.gate.map_or(0, |gate| gate.opened_at_ms)
+    }
+
+    /// Returns the time from which a ready message's lateness is measured, or `None` if the queue is not open.
+    pub fn waiting_since_ms(&self, clock: &Clock, due_at_ms: u64) -> Option<u64> {
+        self.is_open(clock).then(|| due_at_ms.max(self.opened_at_ms()))
+    }
+
+    /// Returns `true` if the queue has a message to deliver and is open.
+    #[inline]
+    pub fn has_deliverable(&self, clock: &Clock) -> bool {
+        self.is_open(clock) && self.ready.has_deliverable()
     }
 
     /// Returns what the queue's consumers can take, or `None` if none has credit.
@@ -554,10 +570,10 @@ impl Queue {
         self.ready.next(store, &self.settings, suspects)
     }
 
-    /// Returns whether the queue is not paused, and its rate and concurrency limits allow another delivery.
+    /// Returns whether the queue is open, and its rate and concurrency limits allow another delivery.
     #[inline]
     pub fn may_deliver(&self, clock: &Clock) -> bool {
-        !self.settings.paused && (!self.settings.throttles() || self.free_slots() > 0 && self.token_wait_ms(clock) == 0)
+        self.is_open(clock) && (!self.settings.throttles() || self.free_slots() > 0 && self.token_wait_ms(clock) == 0)
     }
 
     /// Returns the time until the queue's rate limit allows another delivery.
@@ -576,6 +592,10 @@ impl Queue {
 
     /// Estimates the number of ready messages that additional consumers could start now.
     pub fn deliverable(&self, clock: &Clock) -> u64 {
+        if !self.is_open(clock) {
+            return 0;
+        }
+
         let ready = self.ready.count();
         let leased = self.leases.count();
         let tokens = match self.settings.rate_limit.map(|it| self.throttle.bucket.available(it, clock.elapsed_ms())) {

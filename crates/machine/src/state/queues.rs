@@ -277,14 +277,16 @@ impl Queues {
     }
 
     /// Implements [`crate::Machine::ready_since`].
-    pub fn ready_since(&mut self, store: &impl Store, limit: usize) -> StoreResult<Vec<(String, u64)>> {
+    pub fn ready_since(&mut self, store: &impl Store, clock: &Clock, limit: usize) -> StoreResult<Vec<(String, u64)>> {
         let mut reads = READY_READS_MAX;
         let mut found = Vec::new();
         for (name, id) in self.by_name.iter().take(limit) {
             let Some(queue) = self.by_id.get_mut(id) else { continue };
             // Filled caches leave the next call's budget to the queues that this one could not read.
             queue.ready.fill_caches(store, &mut reads)?;
-            found.push((name.clone(), queue.ready.ready_since_ms(store, &mut reads)?.unwrap_or(0)));
+            let due_at_ms = queue.ready.ready_since_ms(store, &mut reads)?;
+            let since_ms = due_at_ms.and_then(|due_at_ms| queue.waiting_since_ms(clock, due_at_ms));
+            found.push((name.clone(), since_ms.unwrap_or(0)));
         }
         Ok(found)
     }

@@ -230,6 +230,8 @@ pub(crate) enum TimerKind {
     Failed = 12,
     /// Deletes a queue's garbage.
     Sweep = 13,
+    /// Opens or closes a queue that has a calendar, or ends its pause.
+    Gate = 14,
 }
 
 /// The decoded key of a `Timers` row.
@@ -281,6 +283,7 @@ impl Timer {
             11 => TimerKind::Drain,
             12 => TimerKind::Failed,
             13 => TimerKind::Sweep,
+            14 => TimerKind::Gate,
             _ => return None,
         };
         Some(Timer { at_ms: number(0..8)?, kind, queue: number(9..17)?, sequence: number(17..25)? })

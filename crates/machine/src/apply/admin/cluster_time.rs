@@ -1,10 +1,12 @@
 //! Handles changes to cluster time.
 //!
-//! The command that sets the time does not rewrite any timers. Instead, subsequent `Release` commands recompute the due
-//! times of schedules in batches. When cluster time is set for the first time, these commands also move duration-based
-//! timers to a separate table. In the meantime, the state machine behaves as if this work were already complete.
+//! The command that sets the time rewrites only the timers of queues' gates, because a queue must not deliver while it
+//! is closed. Subsequent `Release` commands recompute the due times of schedules in batches. When cluster time is set
+//! for the first time, these commands also move duration-based timers to a separate table. In the meantime, the state
+//! machine behaves as if this work were already complete.
 
 use crate::apply::error::ApplyResult;
+use crate::apply::message::gate;
 use crate::apply::step::{Step, System};
 use crate::apply::topology::push;
 use crate::command::SetClusterTime;
@@ -88,6 +90,7 @@ fn change(step: &mut Step<'_, impl Store>, system: &mut System<'_>, after_ms: u6
     if after_ms < before_ms {
         step.clock.replan_from((!step.schedules.by_id().is_empty()).then_some(1));
         step.timers.rewind(after_ms);
+        gate::rewind(step);
         push::rewind_holds(step, before_ms - after_ms);
         // Otherwise, expired console sessions would become valid again.
         if !system.console_sessions.end(step.store, |_| true).is_empty() {
@@ -118,7 +121,7 @@ pub fn resume(step: &mut Step<'_, impl Store>) -> StoreResult<usize> {
 /// or schedule.
 pub fn claim_window(store: &mut impl Store, queues: &mut Queues, schedules: &mut Schedules, timer: Timer) -> bool {
     match timer.kind {
-        TimerKind::Release | TimerKind::Expire => false,
+        TimerKind::Release | TimerKind::Expire | TimerKind::Gate => false,
         TimerKind::Dedupe
         | TimerKind::Producer
         | TimerKind::Death

@@ -105,7 +105,10 @@ pub fn run_and_wake(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResu
 }
 
 fn wake(step: &mut Step<'_, impl Store>, queue_id: u64) {
-    if step.queues[queue_id].has_deliverable() && !step.meta.is_paused() && step.scratch.woken.insert(queue_id) {
+    if step.queues[queue_id].has_deliverable(step.clock)
+        && !step.meta.is_paused()
+        && step.scratch.woken.insert(queue_id)
+    {
         step.emit(Effect::Wake { queue: queue_id });
     }
 }
@@ -138,7 +141,7 @@ fn run_up_to(step: &mut Step<'_, impl Store>, queue_id: u64, leases_max: usize) 
         deliver(step, queue_id, consumer, *position, ticket, None);
     }
     let queue = &step.queues[queue_id];
-    if !queue.settings().paused && queue.consumer_demand().is_some_and(|suspects| queue.ready.has_next(suspects)) {
+    if queue.is_open(step.clock) && queue.consumer_demand().is_some_and(|suspects| queue.ready.has_next(suspects)) {
         step.queues.set_behind(queue_id, true);
         return drain::watch(step, queue_id);
     }

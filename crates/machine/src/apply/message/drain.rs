@@ -17,7 +17,7 @@ const WAIT_FACTOR: u64 = 4;
 /// Starts the timer if a suspect waits for a consumer, and stops it otherwise.
 pub fn watch(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
     let queue = &step.queues[queue_id];
-    if !queue.ready.has_suspect() || queue.roster.subscriber_count() == 0 || queue.settings().paused {
+    if !queue.ready.has_suspect() || queue.roster.subscriber_count() == 0 || !queue.is_open(step.clock) {
         return stop(step, queue_id);
     }
     if queue.throttle.drain.is_none() { wait(step, queue_id, FIRST_DURATION_MS) } else { Ok(()) }

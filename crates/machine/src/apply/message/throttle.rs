@@ -14,7 +14,7 @@ const RESCAN_GROUPS_MAX: usize = 500;
 pub fn set_timer(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
     let queue = step.queues.modify(queue_id);
     let wait_ms = queue.token_wait_ms(step.clock);
-    if wait_ms > 0 && queue.has_deliverable() {
+    if wait_ms > 0 && queue.has_deliverable(step.clock) {
         queue.throttle.timer_ms = step.timers.wake_within(step.store, step.clock, queue.throttle_timer(), wait_ms)?;
     }
     Ok(())

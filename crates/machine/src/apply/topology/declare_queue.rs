@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::push::{self, Credentials};
 use super::{policy, queue_type};
 use crate::apply::error::ApplyResult;
-use crate::apply::message::{failed, throttle};
+use crate::apply::message::{failed, gate, throttle};
 use crate::apply::step::Step;
 use crate::command::{DeclareAction, DeclareQueue, HOLDING_QUEUE_SUFFIX, QueueSettings, UpdateQueue};
 use crate::effect::Effect;
@@ -84,6 +84,7 @@ pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue,
         ..QueueRecord::default()
     };
     step.queues.insert(step.quotas, id, row);
+    gate::update(step, id);
     push::update(step, id, None, credentials);
     refresh(step, id);
     Ok(Reply::QueueDeclared { created: true })
@@ -246,6 +247,7 @@ fn replace_settings(
     step.queues.update_settings(id, settings);
     push::update(step, id, before.push.as_deref(), credentials);
     policy::apply_to_queue(step, id);
+    gate::update(step, id);
     throttle::on_settings_changed(step, id, &before);
     throttle::rescan_groups(step, id)?;
     let queue = step.queues.modify(id);

@@ -2,7 +2,7 @@
 
 use super::exchange;
 use crate::apply::error::ApplyResult;
-use crate::apply::message::retention;
+use crate::apply::message::{gate, retention};
 use crate::apply::step::Step;
 use crate::command::DeleteQueue;
 use crate::effect::{CloseReason, Effect};
@@ -90,6 +90,7 @@ fn may_await_held(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult
 /// in the background.
 pub fn remove(step: &mut Step<'_, impl Store>, id: u64) {
     step.queues.modify(id).set_idle_timer(step.store, step.timers, 0);
+    gate::remove(step, id);
     step.queues.mark_deleted(id);
     super::push::remove(step, id);
     exchange::remove_bindings(step, step.topology.bindings_touching(Destination::Queue(id)));
