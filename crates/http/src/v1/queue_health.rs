@@ -49,6 +49,8 @@ pub struct QueueHealth {
     recent_attempts: u64,
     /// The number of those attempts that failed, even if their messages were then retried or dead-lettered.
     recent_failures: u64,
+    /// The time at which delivery resumes, if the queue's calendar is closed or its pause has an end.
+    opens_at: Option<Timestamp>,
 }
 
 impl From<v1::QueueHealth> for QueueHealth {
@@ -60,6 +62,7 @@ impl From<v1::QueueHealth> for QueueHealth {
             blocking_sequence: present(health.blocking_sequence),
             recent_attempts: health.recent_attempts,
             recent_failures: health.recent_failures,
+            opens_at: Timestamp::nonzero(health.opens_at_ms),
         }
     }
 }

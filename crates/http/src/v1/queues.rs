@@ -41,7 +41,8 @@ pub struct Queue {
     totals: QueueTotals,
     /// The rates during the last 5 to 10 seconds. Null in the first seconds after the leader has started.
     rates: Option<Rates>,
-    /// The due time of the oldest ready message. Its age is the queue's current lateness.
+    /// The due time of the oldest ready message, or the queue's last opening or resume if that is later. Its age is the
+    /// queue's current lateness. Null while the queue is paused or closed.
     oldest_due_at: Option<Timestamp>,
     /// The number of streaming consumers.
     consumers: u32,

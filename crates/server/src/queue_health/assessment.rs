@@ -36,6 +36,9 @@ impl Assessment {
         if self.vitals.is_paused {
             return (QueueStatus::Paused, WaitCause::Paused);
         }
+        if self.vitals.is_closed {
+            return (QueueStatus::Closed, WaitCause::Closed);
+        }
 
         match self.wait_cause() {
             WaitCause::Unspecified if self.lacks_workers() => (QueueStatus::Waiting, WaitCause::NoConsumers),
@@ -52,11 +55,11 @@ impl Assessment {
 
     /// Returns the reason that a due message has not succeeded in time, if there is such a message.
     fn stall(&self) -> Option<WaitCause> {
-        if self.vitals.is_paused {
+        if !self.is_open() {
             None
         } else if self.waits_too_long() {
             Some(self.wait_cause())
-        } else if self.vitals.stalled_retries > 0 {
+        } else if self.retries_too_long() {
             Some(WaitCause::Retries)
         } else {
             self.runs_too_long().then_some(WaitCause::StillRunning)
@@ -85,6 +88,7 @@ impl Assessment {
         }
         self.obstacle().map_or(WaitCause::Unspecified, |obstacle| match obstacle {
             Obstacle::Paused => WaitCause::Paused,
+            Obstacle::Closed => WaitCause::Closed,
             Obstacle::NamespacePaused => WaitCause::NamespacePaused,
             Obstacle::ConcurrencyLimit(_) | Obstacle::Group(_, GroupObstacle::ConcurrencyLimit(_)) => {
                 WaitCause::ConcurrencyLimit
@@ -123,8 +127,12 @@ impl Assessment {
             blocking_sequence,
             recent_attempts: self.activity.attempts,
             recent_failures: self.activity.failures,
-            opens_at_ms: 0,
+            opens_at_ms: self.vitals.opens_at_ms.map_or(0, u64::cast_signed),
         }
+    }
+
+    fn is_open(&self) -> bool {
+        !self.vitals.is_paused && !self.vitals.is_closed
     }
 
     fn lateness_ms(&self) -> u64 {
@@ -152,6 +160,13 @@ impl Assessment {
         }
     }
 
+    /// Returns whether retries keep a message from succeeding in time. Its time starts again when the queue opens.
+    fn retries_too_long(&self) -> bool {
+        let Vitals { stalled_retries, opened_at_ms, stalled_after_ms, .. } = self.vitals;
+        let is_new_period = opened_at_ms > 0 && self.now_ms.saturating_sub(opened_at_ms) < stalled_after_ms;
+        stalled_retries > 0 && !is_new_period
+    }
+
     fn runs_too_long(&self) -> bool {
         let is_too_long = |since_ms| self.now_ms.saturating_sub(since_ms) >= self.vitals.stalled_after_ms;
         self.vitals.running_since_ms.is_some_and(is_too_long)
@@ -175,7 +190,7 @@ impl Assessment {
 
     /// Returns whether messages wait because the push endpoint has asked for a pause, and for no longer-lasting reason.
     fn is_held(&self) -> bool {
-        self.now_ms < self.vitals.push_held_until_ms && !self.vitals.is_paused && self.push_problem.is_none()
+        self.now_ms < self.vitals.push_held_until_ms && self.is_open() && self.push_problem.is_none()
     }
 
     fn obstacle(&self) -> Option<&Obstacle> {
@@ -195,7 +210,8 @@ impl Assessment {
         let mut sentences = self.describe_stalls();
         sentences.extend(self.describe_failures());
 
-        if let Some(obstacle) = self.obstacle().or(self.vitals.is_paused.then_some(&Obstacle::Paused)) {
+        let withholding = if self.vitals.is_paused { &Obstacle::Paused } else { &Obstacle::Closed };
+        if let Some(obstacle) = self.obstacle().or((!self.is_open()).then_some(withholding)) {
             let is_main_cause = status != QueueStatus::Failing && cause == self.wait_cause();
             let position = if is_main_cause { 0 } else { sentences.len() };
             sentences.insert(position, self.describe(obstacle, may_browse));
@@ -212,12 +228,12 @@ impl Assessment {
 
     fn describe_stalls(&self) -> Vec<String> {
         let mut sentences = Vec::new();
-        if self.vitals.is_paused {
+        if !self.is_open() {
             return sentences;
         }
 
         let limit = format_duration(self.vitals.stalled_after_ms);
-        if self.vitals.stalled_retries > 0 {
+        if self.retries_too_long() {
             let messages = plural(self.vitals.stalled_retries, "message");
             sentences.push(format!(
                 "Retries keep {messages} from succeeding within {limit}. Fix the errors, or raise `stalled_after`."
@@ -269,7 +285,14 @@ impl Assessment {
 
     fn describe(&self, obstacle: &Obstacle, may_browse: bool) -> String {
         match obstacle {
-            Obstacle::Paused => "The queue is paused. Resume it to deliver messages.".to_owned(),
+            Obstacle::Paused => match self.opens_in() {
+                Some(wait) => format!("The queue is paused, and delivers again in {wait}."),
+                None => "The queue is paused. Resume it to deliver messages.".to_owned(),
+            },
+            Obstacle::Closed => match self.opens_in() {
+                Some(wait) => format!("The queue's calendar is closed, and opens in {wait}."),
+                None => "The queue's calendar is closed for at least 10 years. Check its dates.".to_owned(),
+            },
             Obstacle::NamespacePaused => {
                 "The namespace is paused after a restore. Resume it with `dwell namespace resume`.".to_owned()
             }
@@ -305,6 +328,11 @@ impl Assessment {
                 "Due messages are not routed, because a disk is nearly full. Free disk space.".to_owned()
             }
         }
+    }
+
+    /// Formats the time until a paused or closed queue delivers again, if that is known.
+    fn opens_in(&self) -> Option<String> {
+        self.vitals.opens_at_ms.map(|at_ms| format_duration(at_ms.saturating_sub(self.now_ms).max(1000)))
     }
 
     fn describe_workers(&self) -> String {
@@ -417,6 +445,20 @@ mod tests {
         assert_eq!(health.status(), QueueStatus::Paused);
         assert!(health.explanation.starts_with("The namespace is paused"), "{health:?}");
         assert!(health.explanation.contains("1 failed message"), "{health:?}");
+    }
+
+    #[test]
+    fn a_closed_queue_says_when_it_opens_even_if_it_is_failing() {
+        let mut queue = idle(1000);
+        queue.vitals.is_closed = true;
+        queue.vitals.opens_at_ms = Some(7_201_000);
+
+        for (failed, status) in [(0, QueueStatus::Closed), (1, QueueStatus::Failing)] {
+            queue.vitals.counts.failed = failed;
+            let health = queue.to_api(false);
+            assert_eq!((health.status(), health.opens_at_ms), (status, 7_201_000));
+            assert!(health.explanation.ends_with("opens in 2 hours."), "{health:?}");
+        }
     }
 
     #[test]

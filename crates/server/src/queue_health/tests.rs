@@ -1,10 +1,12 @@
 //! Tests that a queue's status tells whether its due work gets done, on the real state machine.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use dwell_machine::{
-    Ack, Command, DeclareQueue, Extend, FailedSettings, Lease, Machine, MemoryStore, Nack, Publish, PublishMessage,
-    QueueSettings, RateLimit, Receive, Release, Reply, UpdateQueue, Vitals, read_message,
+    Ack, CalendarDefinition, Command, DeclareCalendar, DeclareQueue, Extend, FailedSettings, LATE_AFTER_MS, Lease,
+    Machine, MemoryStore, Nack, Publish, PublishMessage, QueueSettings, RateLimit, Receive, Release, Reply,
+    UpdateQueue, Vitals, WeeklyPeriod, read_message,
 };
 use dwell_proto::v1::{QueueStatus, WaitCause};
 use proptest::prelude::*;
@@ -16,6 +18,9 @@ const QUEUE: &str = "jobs";
 const MINUTE_MS: u64 = 60_000;
 const LIMIT_MS: u64 = 5 * MINUTE_MS;
 const LEASE_MS: u64 = 4 * MINUTE_MS;
+const CALENDAR: &str = "breaks";
+/// The minutes since the start at which [`CALENDAR`] is closed.
+const CLOSED_MINUTES: Range<u64> = 4..12;
 
 /// An action of a client, the passing of time, or a restart. Those that need a lease use the oldest delivery.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +34,7 @@ enum Operation {
     Requeue,
     Extend,
     Pause(bool),
+    PauseFor(u64),
     Wait(u64),
     Restart,
 }
@@ -42,16 +48,20 @@ struct Scenario {
     unfinished: BTreeMap<String, u64>,
     /// The deliveries that have not been settled, with their jobs' IDs. Some leases may have expired.
     deliveries: Vec<(String, Lease)>,
+    /// The time at which the queue last opened or was resumed.
+    opened_at_ms: u64,
 }
 
 impl Scenario {
     fn new(settings: QueueSettings) -> Scenario {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
-        let mut scenario = Scenario { machine, store, published: 0, unfinished: BTreeMap::new(), deliveries: vec![] };
+        let mut scenario =
+            Scenario { machine, store, published: 0, unfinished: BTreeMap::new(), deliveries: vec![], opened_at_ms: 0 };
 
         let settings = QueueSettings { stalled_after_ms: LIMIT_MS, lease_timeout_ms: LEASE_MS, ..settings };
-        scenario.run(Operation::Wait(MINUTE_MS));
+        scenario.run_until(MINUTE_MS);
+        scenario.apply(declare_calendar());
         scenario.apply(Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, ..Default::default() }));
         scenario
     }
@@ -65,6 +75,34 @@ impl Scenario {
     }
 
     fn run(&mut self, operation: Operation) {
+        let start_ms = self.machine.now_ms();
+        let was_open = self.is_open_at(start_ms);
+        self.perform(operation);
+
+        let now_ms = self.machine.now_ms();
+        if now_ms == start_ms && !was_open && self.is_open_at(now_ms) {
+            self.opened_at_ms = now_ms;
+        }
+
+        let opens_at = |at_ms: &u64| {
+            *at_ms > start_ms && *at_ms <= now_ms && !self.is_open_at(at_ms - 1) && self.is_open_at(*at_ms)
+        };
+        let candidates = [self.settings().paused_until_ms, CLOSED_MINUTES.end * MINUTE_MS];
+        self.opened_at_ms = candidates.into_iter().filter(opens_at).max().unwrap_or(self.opened_at_ms);
+    }
+
+    fn settings(&self) -> QueueSettings {
+        self.machine.queue(QUEUE).unwrap().settings
+    }
+
+    /// Returns whether the current settings allow deliveries at a time.
+    fn is_open_at(&self, at_ms: u64) -> bool {
+        let settings = self.settings();
+        let is_closed = !settings.calendar.is_empty() && CLOSED_MINUTES.contains(&(at_ms / MINUTE_MS));
+        !settings.paused && at_ms >= settings.paused_until_ms && !is_closed
+    }
+
+    fn perform(&mut self, operation: Operation) {
         let now_ms = self.machine.now_ms();
         match operation {
             Operation::Publish { delay_ms } => self.publish(delay_ms),
@@ -96,6 +134,11 @@ impl Scenario {
             Operation::Pause(paused) => {
                 let settings = QueueSettings { paused, ..QueueSettings::default() };
                 let fields = vec!["paused".to_owned()];
+                self.apply(Command::UpdateQueue(UpdateQueue { queue: QUEUE.into(), settings, fields }));
+            }
+            Operation::PauseFor(duration_ms) => {
+                let settings = QueueSettings { paused_until_ms: now_ms + duration_ms, ..QueueSettings::default() };
+                let fields = vec!["paused_until_ms".to_owned()];
                 self.apply(Command::UpdateQueue(UpdateQueue { queue: QUEUE.into(), settings, fields }));
             }
             Operation::Wait(duration_ms) => self.run_until(now_ms + duration_ms),
@@ -164,20 +207,36 @@ impl Scenario {
 
     /// Checks a status against the jobs. An abandoned job counts for [`ABANDONMENT_MS_MIN`], which no scenario exceeds.
     fn check(&self, queue: &Assessment) -> Result<(), &'static str> {
-        let is_overdue = |due_ms: &u64| queue.now_ms >= due_ms + LIMIT_MS;
+        let is_overdue = |due_ms: &u64| queue.now_ms >= self.opened_at_ms.max(*due_ms) + LIMIT_MS;
         let status = queue.status();
+        let is_open = self.is_open_at(queue.now_ms);
+        let is_withheld = matches!(status, QueueStatus::Paused | QueueStatus::Closed);
+        let has_opened_within = |period_ms: u64| self.opened_at_ms > 0 && queue.now_ms < self.opened_at_ms + period_ms;
         // A note that scheduled messages have no worker does not report a job.
         let is_idle = status == QueueStatus::Waiting && queue.vitals.waiting_since_ms.is_none();
         if (status == QueueStatus::Healthy || is_idle) && self.unfinished.values().any(is_overdue) {
             Err("a job has not succeeded in time, but the queue is healthy")
-        } else if self.unfinished.is_empty() && !matches!(status, QueueStatus::Healthy | QueueStatus::Paused) {
+        } else if self.unfinished.is_empty() && status != QueueStatus::Healthy && !is_withheld {
             Err("all jobs have succeeded, but the queue reports a problem")
-        } else if status == QueueStatus::Stalled && queue.vitals.is_paused {
-            Err("a paused queue is stalled")
+        } else if status != QueueStatus::Failing && is_withheld == is_open {
+            Err("the status does not tell whether the queue is open")
+        } else if status == QueueStatus::Stalled && has_opened_within(LIMIT_MS)
+            || status == QueueStatus::Late && has_opened_within(LATE_AFTER_MS)
+        {
+            Err("time counts from before the opening")
         } else {
             Ok(())
         }
     }
+}
+
+/// Declares a calendar that is closed only during [`CLOSED_MINUTES`] of each day.
+fn declare_calendar() -> Command {
+    let start = format!("00:{:02}", CLOSED_MINUTES.end);
+    let end = format!("00:{:02}", CLOSED_MINUTES.start);
+    let weekly = vec![WeeklyPeriod { days: (1..=7).collect(), start, end }];
+    let definition = CalendarDefinition { time_zone: "UTC".into(), weekly, ..Default::default() };
+    Command::DeclareCalendar(Box::new(DeclareCalendar { calendar: CALENDAR.into(), definition, ..Default::default() }))
 }
 
 fn minutes(max: u64) -> impl Strategy<Value = u64> {
@@ -198,6 +257,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         4 => settlement,
         2 => Just(Operation::Extend),
         1 => proptest::bool::weighted(0.2).prop_map(Operation::Pause),
+        1 => minutes(7).prop_map(Operation::PauseFor),
         5 => minutes(3).prop_map(Operation::Wait),
         1 => Just(Operation::Restart),
     ]
@@ -206,9 +266,10 @@ fn operation() -> impl Strategy<Value = Operation> {
 /// Returns settings without a rate limit, because the time that a message waits for one does not count.
 fn settings() -> impl Strategy<Value = QueueSettings> {
     let ttl_ms = prop_oneof![3 => Just(0), 1 => Just(2 * MINUTE_MS)];
-    (0..4_u32, ttl_ms, any::<bool>()).prop_map(|(attempts_max, message_ttl_ms, discard)| {
+    let calendar = prop::sample::select(vec!["", CALENDAR]).prop_map(String::from);
+    (0..4_u32, ttl_ms, any::<bool>(), calendar).prop_map(|(attempts_max, message_ttl_ms, discard, calendar)| {
         let failed = discard.then_some(FailedSettings { discard, ..FailedSettings::default() });
-        QueueSettings { attempts_max, message_ttl_ms, failed, ..QueueSettings::default() }
+        QueueSettings { attempts_max, message_ttl_ms, failed, calendar, ..QueueSettings::default() }
     })
 }
 
@@ -255,6 +316,27 @@ fn a_message_without_a_worker_stalls_its_queue() {
         vitals.waiting_since_ms = None;
         vitals.obstacle = None;
     });
+}
+
+#[test]
+fn lateness_is_measured_from_the_opening_or_the_end_of_a_pause() {
+    let wait = Operation::Wait((CLOSED_MINUTES.end - 1) * MINUTE_MS);
+    for (calendar, operations) in [
+        (CALENDAR, vec![PUBLISH, wait]),
+        ("", vec![PUBLISH, Operation::PauseFor((CLOSED_MINUTES.end - 1) * MINUTE_MS), wait]),
+        ("", vec![PUBLISH, Operation::Pause(true), wait, Operation::Pause(false)]),
+    ] {
+        let settings = QueueSettings { calendar: calendar.into(), ..QueueSettings::default() };
+        let mut scenario = Scenario::after(settings, &operations);
+        scenario.run(Operation::Restart);
+        assert_eq!(scenario.verdict().0, QueueStatus::Waiting);
+
+        scenario.run(Operation::Wait(LIMIT_MS - 1));
+        assert_eq!(scenario.verdict().0, QueueStatus::Late);
+
+        scenario.run(Operation::Wait(1));
+        assert_eq!(scenario.verdict().0, QueueStatus::Stalled);
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::broker::validate::Scaling;
 /// exist. It is meant for [`is_active`], and does not tell waiting jobs from blocked ones.
 pub fn at_hand(machine: &Machine, queue: &str) -> Option<Workload> {
     let view = machine.queue(queue)?;
-    let waiting = if view.settings.paused || machine.is_paused() { 0 } else { view.counts.ready };
+    let waiting = if view.is_open && !machine.is_paused() { view.counts.ready } else { 0 };
     Some(Workload { waiting, leased: view.counts.leased, blocked: 0 })
 }
 

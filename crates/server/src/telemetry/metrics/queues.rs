@@ -38,7 +38,8 @@ pub fn shares(queues: &[usize], mut budget: usize) -> Vec<usize> {
 
 /// Records the age of the oldest ready message in each queue.
 pub fn record_ages(exported: &[ExportedQueues<'_>], now_ms: u64, scrape: &Registry) -> prometheus::Result<()> {
-    let help = "Time since the queue's oldest ready message became ready, or 0 if no message is ready. A requeued \
+    let help = "Time since the queue's oldest ready message became ready, or since the queue opened or was resumed \
+                if that is later. It is 0 if no message is ready, or while the queue is paused or closed. A requeued \
                 message keeps its original time.";
     let ages = scrape.add(GaugeVec::new(Opts::new("dwell_queue_oldest_ready_seconds", help), &LABELS)?)?;
     for ExportedQueues { namespace, ready_since, .. } in exported {
@@ -57,9 +58,9 @@ pub fn record_statuses(
     mut alarms: Vec<(&str, Alarm)>,
     scrape: &Registry,
 ) -> prometheus::Result<()> {
-    let help = "Always 1. The labels give the queue's status (`stalled`, `failing`, `late`, `paused`, `waiting` or \
-                `healthy`) and, for the first three, the cause, such as `no_consumers`. A namespace's leader also \
-                reports stalled and failing queues that exceed the limits on exported queues.";
+    let help = "Always 1. The labels give the queue's status (`stalled`, `failing`, `late`, `paused`, `closed`, \
+                `waiting` or `healthy`) and, for the first three, the cause, such as `no_consumers`. A namespace's \
+                leader also reports stalled and failing queues that exceed the limits on exported queues.";
     let statuses = scrape.gauge_vec("dwell_queue_status", help, &["namespace", "queue", "status", "cause"])?;
     let record = |namespace: &str, queue: &str, status: QueueStatus, cause: WaitCause| {
         let has_cause = matches!(status, QueueStatus::Stalled | QueueStatus::Failing | QueueStatus::Late);
