@@ -231,10 +231,16 @@ async fn an_id_is_found_with_or_without_its_queue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pausing_and_resuming_keeps_the_other_settings() {
     let (cluster, shell) = start("--attempts-max 3").await;
-    for (line, paused) in [("queue pause jobs", true), ("queue resume jobs", false)] {
+    for (line, paused, until_ms) in [
+        ("queue pause jobs", true, 0),
+        ("queue resume jobs", false, 0),
+        ("queue pause jobs", true, 0),
+        ("queue pause jobs --until 2100-01-01T00:00Z", false, 4_102_444_800_000),
+        ("queue resume jobs", false, 0),
+    ] {
         shell.run_ok(line).await;
         let settings = cluster.client().describe_queue("jobs").await.unwrap().settings.unwrap();
-        assert_eq!((settings.paused, settings.attempts_max), (paused, 3));
+        assert_eq!((settings.paused, settings.paused_until_ms, settings.attempts_max), (paused, until_ms, 3));
     }
 }
 

@@ -5,6 +5,7 @@ mod failed;
 mod health;
 mod history;
 mod limits;
+mod pause;
 mod push;
 mod render;
 mod scalars;
@@ -12,13 +13,13 @@ mod sections;
 mod settings;
 
 use clap::Subcommand;
-use dwell_client::{Client, Error, QueueCounts, QueueSettings};
+use dwell_client::{Client, Error, QueueCounts};
 use serde_json::json;
 
 use self::push::PushAction;
 use self::settings::SettingsArguments;
 use super::mutate;
-use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments};
+use crate::arguments::{ConfirmArguments, GlobalArguments, ReadArguments, Time};
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -88,8 +89,11 @@ pub enum QueueCommand {
     Pause {
         /// Queue name
         queue: String,
+        /// Time at which delivery resumes by itself, such as 2027-01-11T09:00
+        #[arg(long, value_name = "TIME")]
+        until: Option<Time>,
     },
-    /// Resume delivery from a paused queue
+    /// Resume delivery from a paused queue; its calendar still applies
     Resume {
         /// Queue name
         queue: String,
@@ -145,8 +149,8 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
             let queue = read.client(global)?.describe_queue(queue).await?;
             render::print_one(global.output, &queue)
         }
-        QueueCommand::Pause { queue } => set_paused(global, &queue, true).await,
-        QueueCommand::Resume { queue } => set_paused(global, &queue, false).await,
+        QueueCommand::Pause { queue, until } => pause::pause(global, &queue, until).await,
+        QueueCommand::Resume { queue } => pause::resume(global, &queue).await,
         QueueCommand::Purge(arguments) => mutate::purge(global, arguments).await,
         QueueCommand::Delete { queue, if_empty, if_unused, confirm } => {
             if confirm.will_ask() {
@@ -168,10 +172,4 @@ async fn contents(client: &Client, queue: &str) -> Result<String, Error> {
     };
     let total = output::plural(scheduled + ready + leased + failed + retained, "message");
     Ok(format!("{total} ({scheduled} scheduled, {ready} ready, {leased} leased, {failed} failed, {retained} retained)"))
-}
-
-async fn set_paused(global: &GlobalArguments, queue: &str, paused: bool) -> anyhow::Result<()> {
-    let warnings = global.client()?.update_queue(queue, QueueSettings::default().paused(paused)).await?.warnings;
-    let text = format!("queue {queue}: {}", if paused { "paused" } else { "resumed" });
-    output::print_declared(global.output, &text, json!({ "queue": queue, "paused": paused }), &warnings)
 }

@@ -65,6 +65,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Find the workers that hold a queue's messages", "dwell queue consumers orders"),
     ("Find out when a backlog began", "dwell queue samples orders"),
     ("Pause delivery", "dwell queue pause orders"),
+    ("Pause delivery until a time", "dwell queue pause orders --until 2030-01-07T09:00+01:00"),
     ("Resume delivery", "dwell queue resume orders"),
     ("Limit each group, and serve groups in turn", "dwell queue update sms --group-rate-limit 10/5m --round-robin"),
     ("Remove a rate limit", "dwell queue update sms --rate-limit none"),

@@ -13,14 +13,17 @@ pub fn harm_rank(queue: &Queue) -> Option<u8> {
     queue.health.as_ref()?.status().harm_rank()
 }
 
-/// Formats a status with its cause, such as `late: no consumers`.
+/// Formats a status with its cause, such as `late: no consumers`, or with its end.
 pub fn status_text(queue: &Queue) -> String {
     let Some(health) = &queue.health else { return String::new() };
     let status = value_name(health.status());
     match (health.status(), health.cause()) {
         (QueueStatus::Healthy, WaitCause::AwaitingExpiry) => "healthy: delay queue".to_owned(),
+        (QueueStatus::Paused | QueueStatus::Closed, _) if health.opens_at_ms != 0 => {
+            format!("{status} until {}", format_time_ms(health.opens_at_ms))
+        }
         (QueueStatus::Waiting, WaitCause::SlowHandlers | WaitCause::SlowEndpoint)
-        | (QueueStatus::Paused, _)
+        | (QueueStatus::Paused | QueueStatus::Closed, _)
         | (_, WaitCause::Unspecified) => status.to_owned(),
         (_, cause) => format!("{status}: {}", value_name(cause).replace('_', " ")),
     }
@@ -90,5 +93,12 @@ mod tests {
             let health = Some(QueueHealth { status: status.into(), cause: cause.into(), ..Default::default() });
             assert_eq!(status_text(&Queue { health, ..Default::default() }), expected);
         }
+    }
+
+    #[test]
+    fn a_closed_queue_says_when_it_opens() {
+        let status = QueueStatus::Closed.into();
+        let health = Some(QueueHealth { status, opens_at_ms: 1_796_140_800_000, ..Default::default() });
+        assert_eq!(status_text(&Queue { health, ..Default::default() }), "closed until 2026-12-01T16:00:00.000Z");
     }
 }

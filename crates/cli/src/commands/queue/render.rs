@@ -60,7 +60,7 @@ fn rows(queue: &Queue) -> Vec<(String, String)> {
         ("created", format_time_ms(queue.created_at_ms)),
     ];
     let due_at_ms = queue.oldest_due_at_ms;
-    rows.extend((due_at_ms != 0).then(|| ("oldest ready", format_time_ms(due_at_ms))));
+    rows.extend((due_at_ms != 0).then(|| ("waiting since", format_time_ms(due_at_ms))));
     rows.extend(queue.has_suspect.then(|| ("suspect", "a message waits for an idle consumer after a crash".into())));
     rows.extend((queue.version != 0).then(|| ("version", queue.version.to_string())));
     rows.extend((!queue.owner.is_empty()).then(|| ("declared by", queue.owner.clone())));
