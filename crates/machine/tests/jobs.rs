@@ -17,6 +17,7 @@ mod held;
 mod history;
 mod id_lookups;
 mod isolation;
+mod opening_hours;
 mod outcomes;
 mod pause;
 mod push;

@@ -3,6 +3,7 @@
 //! A simulation records a trace of what clients can observe, and each promise is a function of that trace. Unlike the
 //! reference model, these functions do not predict what the state machine does, so they cannot share its mistakes.
 
+mod calendar;
 mod scenario;
 mod trace;
 mod broker;
@@ -55,6 +56,11 @@ proptest! {
 
     #[test]
     fn every_promise_holds_among_upcoming_conflicts(scenario in scenario::upcoming_conflicts()) {
+        check(&scenario)?;
+    }
+
+    #[test]
+    fn every_promise_holds_around_an_opening(scenario in scenario::around_an_opening()) {
         check(&scenario)?;
     }
 }

@@ -171,7 +171,8 @@ impl Pair {
     pub fn drain(&mut self) -> Checked {
         // Disable consumers, schedules, dead-lettering and backoff, so that they do not interfere with the receive
         // requests below.
-        let fields = ["paused", "dead_letter", "failed", "backoff", "default_delay_ms", "concurrency_max"];
+        let fields =
+            ["paused", "paused_until_ms", "dead_letter", "failed", "backoff", "default_delay_ms", "concurrency_max"];
         let calm = |queue: &str| UpdateQueue {
             queue: queue.into(),
             settings: discarding_defaults(),

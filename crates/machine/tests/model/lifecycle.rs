@@ -49,6 +49,7 @@ pub enum Timer {
     Schedule { id: u64 },
     Idle { queue: u64 },
     Failed { queue: u64 },
+    Opening { queue: u64 },
 }
 
 impl Reference {
@@ -254,6 +255,10 @@ impl Reference {
                 Timer::Schedule { id } => self.release_schedule(id),
                 Timer::Idle { queue } => self.release_idle(queue),
                 Timer::Failed { queue } => self.trim_failed(queue, usize::MAX),
+                Timer::Opening { queue } => {
+                    self.queue_mut(queue).awaits_opening = false;
+                    self.allow_wake(queue);
+                }
             }
         }
         while let Some((_, queue, sequence)) = self.lease_deadlines().filter(|due| due.0 <= now_ms).min() {
@@ -308,6 +313,9 @@ impl Reference {
         for queue in &self.queues {
             timers.extend(self.idle_at_ms(queue).map(|at_ms| (at_ms, Timer::Idle { queue: queue.id })));
             timers.extend(self.next_drop(queue.id).map(|(at_ms, _)| (at_ms, Timer::Failed { queue: queue.id })));
+            if queue.awaits_opening && !queue.settings.paused {
+                timers.push((queue.settings.paused_until_ms, Timer::Opening { queue: queue.id }));
+            }
         }
         timers
     }

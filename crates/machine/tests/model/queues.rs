@@ -12,7 +12,7 @@ use crate::model::reference::{Exposure, Message, Place, Queue, Reference};
 use crate::model::retention::retains;
 
 /// Returns each setting's name and value, in protobuf tag order.
-fn listed(settings: &QueueSettings) -> [(&'static str, String); 22] {
+fn listed(settings: &QueueSettings) -> [(&'static str, String); 23] {
     [
         ("lease_timeout_ms", settings.lease_timeout_ms.to_string()),
         ("attempts_max", settings.attempts_max.to_string()),
@@ -36,6 +36,7 @@ fn listed(settings: &QueueSettings) -> [(&'static str, String); 22] {
         ("ready_bytes_max", settings.ready_bytes_max.to_string()),
         ("concurrency_max", settings.concurrency_max.to_string()),
         ("failed", format!("{:?}", settings.failed)),
+        ("paused_until_ms", settings.paused_until_ms.to_string()),
     ]
 }
 
@@ -101,6 +102,7 @@ impl Reference {
             totals: Totals::default(),
             last_served: 0,
             has_had_consumer: false,
+            awaits_opening: now_ms < declare.settings.paused_until_ms,
             last_used_ms: now_ms,
             last_moved_ms: now_ms,
             active_consumer: 0,
@@ -120,7 +122,11 @@ impl Reference {
                 return Err(Refusal::SettingFixed { field: field.clone() });
             }
         }
-        if self.is_holding(id) && update.settings.paused && update.fields.iter().any(|field| field == "paused") {
+        let pauses = |field: &String| {
+            field == "paused" && update.settings.paused
+                || field == "paused_until_ms" && update.settings.paused_until_ms > 0
+        };
+        if self.is_holding(id) && update.fields.iter().any(pauses) {
             return Err(Refusal::HoldingQueuePaused { queue: update.queue.clone() });
         }
         let now_ms = self.now_ms;
@@ -144,6 +150,7 @@ impl Reference {
                 "dead_letter_strategy" => settings.dead_letter_strategy = new.dead_letter_strategy,
                 "failed" => settings.failed = new.failed,
                 "paused" => settings.paused = new.paused,
+                "paused_until_ms" => settings.paused_until_ms = new.paused_until_ms,
                 "backoff" => settings.backoff = new.backoff.clone(),
                 "aging_ms" => settings.aging_ms = new.aging_ms,
                 "work_timeout_ms" => settings.work_timeout_ms = new.work_timeout_ms,
@@ -154,6 +161,7 @@ impl Reference {
                 field => panic!("unexpected setting {field} passed validation"),
             }
         }
+        queue.awaits_opening = now_ms < queue.settings.paused_until_ms;
         self.update_flow(id);
         self.trim_failed(id, usize::MAX);
         self.dispatch_returned(id);
@@ -273,10 +281,15 @@ impl Reference {
         Ok(Reply::Received { queue, deliveries })
     }
 
+    fn is_paused(&self, queue: u64) -> bool {
+        let queue = self.queue(queue);
+        queue.settings.paused || queue.awaits_opening
+    }
+
     /// Returns whether a queue is neither paused nor at its concurrency limit.
     pub fn may_deliver(&self, queue: u64) -> bool {
         let settings = &self.queue(queue).settings;
-        !settings.paused
+        !self.is_paused(queue)
             && (settings.concurrency_max == 0 || self.leased_count(queue) < settings.concurrency_max.into())
     }
 
@@ -451,7 +464,7 @@ impl Reference {
 
     /// Allows the state machine under test to wake blocked receive requests if the queue has a deliverable message.
     pub fn allow_wake(&mut self, queue: u64) {
-        if !self.queue(queue).settings.paused && !self.eligible(queue).is_empty() {
+        if !self.is_paused(queue) && !self.eligible(queue).is_empty() {
             self.wakes_allowed.insert(queue);
         }
     }

@@ -24,6 +24,8 @@ pub struct Queue {
     /// The consumer that received the most recent lease.
     pub last_served: u64,
     pub has_had_consumer: bool,
+    /// Whether the queue waits for the tick that follows `paused_until_ms`.
+    pub awaits_opening: bool,
     /// The time at which the queue was last used. Declaring the queue, updating it, receiving from it and removing its
     /// last consumer all count as use.
     pub last_used_ms: u64,

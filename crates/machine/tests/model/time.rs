@@ -53,6 +53,9 @@ impl Reference {
         for queue in &mut self.queues {
             queue.last_used_ms = moved(queue.last_used_ms);
             queue.last_moved_ms = moved(queue.last_moved_ms);
+            if after_ms < before_ms {
+                queue.awaits_opening = after_ms < queue.settings.paused_until_ms;
+            }
         }
         for schedule in self.schedules.values_mut() {
             schedule.finished_at_ms = moved(schedule.finished_at_ms);

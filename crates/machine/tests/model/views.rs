@@ -171,14 +171,16 @@ impl Pair {
         let due = forecast.due.iter().map(|due| (due.horizon_ms, due.messages, due.exact || due.horizon_ms >= 1000));
         let scheduled =
             |message: &&Message| message.place == Place::Scheduled && self.reference.shows(queue.id, message);
+        let opens_at_ms = queue.settings.paused_until_ms;
         let before = |due_ms: u64| {
             let scheduled = self.reference.messages.values().filter(scheduled);
-            scheduled.filter(|message| message.due_at_ms <= due_ms).count() as u64
+            scheduled.filter(|message| message.due_at_ms.max(opens_at_ms) <= due_ms).count() as u64
         };
         let expected = HORIZONS_MS.iter().map(|&horizon_ms| (horizon_ms, before(now_ms + horizon_ms), true));
         prop_assert_eq!(due.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "forecast of {}", queue.name);
         for due in &forecast.due {
-            let expected = self.firings_within(queue, now_ms + due.horizon_ms);
+            let until_ms = now_ms + due.horizon_ms;
+            let expected = if until_ms < opens_at_ms { 0 } else { self.firings_within(queue, until_ms) };
             // The forecast counts only a few thousand firings exactly, and estimates the rest.
             let may_differ = if due.horizon_ms < 1000 { 0 } else { expected / 50 + 5 };
             let differs = due.firings.abs_diff(expected) > may_differ;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dwell_machine::*;
 use dwell_test_support::machine::{STATES, page};
 
+use super::calendar::{CALENDAR, DailyHour, START_MS};
 use super::scenario::{EXCHANGE, QUEUE, WAIT};
 use super::trace::{Measurement, Message, Place, Step, Trace};
 
@@ -12,6 +13,7 @@ pub struct Broker {
     store: MemoryStore,
     pub now_ms: u64,
     pub trace: Trace,
+    pub calendar: DailyHour,
     log: Vec<(u64, Command)>,
     /// The number of sequence numbers that bulk reschedules may have used up without creating a message.
     gaps_max: u64,
@@ -29,7 +31,12 @@ impl Broker {
     pub fn new(settings: &QueueSettings) -> Broker {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
-        let mut broker = Broker { machine, store, now_ms: 1000, trace: Trace::default(), log: Vec::new(), gaps_max: 0 };
+        let now_ms = if settings.calendar.is_empty() { 1000 } else { START_MS };
+        let mut calendar = DailyHour::default();
+        let declare_calendar = calendar.open_at(8);
+        let mut broker =
+            Broker { machine, store, now_ms, trace: Trace::default(), calendar, log: Vec::new(), gaps_max: 0 };
+        broker.apply(declare_calendar);
         let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(QUEUE.into()) });
         let wait = QueueSettings { message_ttl_ms: 1500, dead_letter, history: settings.history, ..Default::default() };
         for (queue, settings) in [(QUEUE.into(), settings.clone()), (WAIT.into(), wait)] {
@@ -68,13 +75,14 @@ impl Broker {
             last_sequence += gaps + 1;
             self.gaps_max -= gaps;
         }
-        self.trace.steps.push(Step {
+        let step = Step {
             index: self.trace.steps.len(),
             now_ms: self.now_ms,
             command,
             reply: replies.remove(0),
             messages: self.browse(),
             view: self.machine.queue(QUEUE).unwrap(),
+            is_closed: self.is_closed_at(self.now_ms),
             last_sequence,
             is_settled: self.machine.next_wake_ms().is_none_or(|wake_ms| wake_ms > self.now_ms),
             published: None,
@@ -83,8 +91,14 @@ impl Broker {
             running: Vec::new(),
             free_workers: Vec::new(),
             victims: Default::default(),
-        });
+        };
+        self.trace.steps.push(step);
         effects
+    }
+
+    fn is_closed_at(&self, at_ms: u64) -> bool {
+        let settings = self.machine.queue(QUEUE).unwrap().settings;
+        at_ms < settings.paused_until_ms || !settings.calendar.is_empty() && !self.calendar.is_open(at_ms)
     }
 
     pub fn last(&mut self) -> &mut Step {
@@ -98,6 +112,11 @@ impl Broker {
     /// Reads the autoscaling metric, and then lets unlimited workers loose on a copy of the store. Returns `None` if
     /// something happens that the metric does not claim to predict: a lease ends, or a message expires or overflows.
     pub fn measure(&self, lead_time_ms: u64) -> Option<Measurement> {
+        // Nor does it predict that held messages replace jobs which wait for the opening.
+        if self.is_closed_at(self.now_ms) && self.trace.jobs.iter().any(|job| job.via_exchange) {
+            return None;
+        }
+
         let mut store = self.store.clone();
         let mut machine = Machine::open(&self.store).unwrap();
         let receive = Receive { queue: QUEUE.into(), messages_max: 100, lease_timeout_ms: 60_000, bytes_max: 0 };
@@ -189,9 +208,11 @@ impl Broker {
         for (_, queue) in queues() {
             self.apply(Command::DeleteQueue(DeleteQueue { queue, ..Default::default() }));
         }
+        self.apply(Command::DeleteCalendar(DeleteCalendar { calendar: CALENDAR.into() }));
         self.now_ms += 60_000;
         (0..5).for_each(|_| drop(self.apply(Command::Release(Release::default()))));
-        assert_eq!(self.store.rows().map(|row| row.0).collect::<Vec<_>>(), [Table::Meta], "rows have leaked");
+        let tables = self.store.rows().map(|row| row.0).filter(|table| *table != Table::Zones);
+        assert_eq!(tables.collect::<Vec<_>>(), [Table::Meta], "rows have leaked");
         self.trace
     }
 }

@@ -51,6 +51,7 @@ impl Eligibility {
     pub fn queue_allows(&self, step: &Step) -> bool {
         let settings = &step.view.settings;
         !settings.paused
+            && !step.is_closed
             && !(1..=step.leased().count()).contains(&(settings.concurrency_max as usize))
             && has_rested(settings.rate_limit, self.last_start_ms.values().max(), step.now_ms)
     }

@@ -44,6 +44,9 @@ fn a_broker_that_ignores_a_setting_is_detected() {
     assert_detects(never_early::check, backlog(), |it| it.jobs[1].delay_ms = 1);
     let paused = run(QueueSettings { paused: true, ..Default::default() }, &[Job::default()], &[]);
     assert_detects(progress::check, paused, each_step(|it| it.view.settings.paused = false));
+    assert_detects(limits::check, backlog(), each_step(|it| it.is_closed = true));
+    let closed = run(QueueSettings { paused_until_ms: 60_000, ..Default::default() }, &[Job::default()], &[]);
+    assert_detects(progress::check, closed, each_step(|it| it.is_closed = false));
 }
 
 #[test]

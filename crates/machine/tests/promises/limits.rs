@@ -16,6 +16,7 @@ pub fn check(trace: &Trace) -> Checked {
         group_starts_ms.retain(|_, _| old.group_rate_limit == settings.group_rate_limit);
         for start in &step.starts {
             ensure!(step, !settings.paused && !start.is_expired(step.now_ms), "{start:?} is paused or expired");
+            ensure!(step, !step.is_closed, "{start:?} has started while the queue is closed");
             ensure!(
                 step,
                 !(1..step.leased().count()).contains(&(settings.concurrency_max as usize)),

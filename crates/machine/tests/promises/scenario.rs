@@ -8,6 +8,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 
+use super::calendar::{CALENDAR, START_MS};
+
 pub const QUEUE: &str = "jobs";
 /// The queue that returns dead letters to [`QUEUE`].
 pub const WAIT: &str = "wait";
@@ -77,6 +79,9 @@ pub enum Op {
     Crash(usize),
     Failover,
     Reopen,
+    /// Redeclares the calendar, so that it is open only during this hour of each day.
+    OpenAt(u64),
+    UpdateTimeZones,
     /// Tests the autoscaling metric with this lead time.
     Measure(u64),
     Send(Box<Command>),
@@ -233,6 +238,24 @@ pub fn upcoming_conflicts() -> impl Strategy<Value = Scenario> {
         let settings = QueueSettings { group_concurrency_max, history, lease_timeout_ms: 2000, ..Default::default() };
         let ops = ops.into_iter().flat_map(|op| [op, Op::Measure(750)]).collect();
         Scenario { settings, workers: vec![(Kind::Prefetch, 1)], ops }
+    })
+}
+
+/// Returns scenarios in which the queue opens and closes, by the clock and because its hours change.
+pub fn around_an_opening() -> impl Strategy<Value = Scenario> {
+    let pause = select(vec![0, 1000, 3000, 6000]).prop_map(|after_ms: u64| {
+        let settings = QueueSettings { paused_until_ms: START_MS + after_ms, ..Default::default() };
+        let fields = vec!["paused_until_ms".into()];
+        Op::Send(Box::new(Command::UpdateQueue(UpdateQueue { queue: QUEUE.into(), settings, fields })))
+    });
+    let change = prop_oneof![(7..10_u64).prop_map(Op::OpenAt), Just(Op::UpdateTimeZones), Just(Op::Failover), pause];
+
+    (any_scenario().boxed(), vec((0..40_usize, change.boxed()), 0..8)).prop_map(|(mut scenario, changes)| {
+        scenario.settings.calendar = CALENDAR.into();
+        for (index, change) in changes {
+            scenario.ops.insert(index.min(scenario.ops.len()), change);
+        }
+        scenario
     })
 }
 

@@ -73,6 +73,15 @@ impl Simulation {
             Op::Disconnect(worker) => self.disconnect(worker % count),
             Op::Crash(worker) => self.crash(worker % count),
             Op::Reopen => self.broker.reopen(),
+            Op::OpenAt(hour) => {
+                let command = self.broker.calendar.open_at(hour);
+                self.send(0, command);
+            }
+            Op::UpdateTimeZones => {
+                if let Some(command) = self.broker.calendar.update_time_zones() {
+                    self.send(0, command);
+                }
+            }
             Op::Send(ref command) => self.send(0, (**command).clone()),
             Op::Measure(lead_time_ms) => {
                 self.wait_until(self.broker.now_ms);

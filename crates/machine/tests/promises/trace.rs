@@ -89,6 +89,8 @@ pub struct Step {
     /// All messages, ordered by sequence number.
     pub messages: Vec<Message>,
     pub view: QueueView,
+    /// Whether the queue's calendar is closed or its pause has yet to end, by the test's own arithmetic.
+    pub is_closed: bool,
     /// The highest sequence number so far.
     pub last_sequence: u64,
     /// Whether the state machine needs no tick.

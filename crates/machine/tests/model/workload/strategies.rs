@@ -8,13 +8,13 @@ use proptest::prelude::*;
 
 use super::{
     EXCHANGES, LeasePick, LeasePicks, MESSAGE_IDS, MessagePick, NewFilter, NewMessage, NewMutation, NewSchedule,
-    PRODUCERS, QUEUES, SequencePick,
+    PRODUCERS, QUEUES, START_MS, SequencePick,
 };
 
 /// Routing keys and topic patterns. The patterns are also used as literal routing keys when publishing.
 const KEYS: [&str; 6] = ["a", "a.b", "b.a.b", "a.*", "#.b", "#"];
 /// Queue setting names, including immutable and unknown ones.
-const FIELDS: [&str; 22] = [
+const FIELDS: [&str; 23] = [
     "lease_timeout_ms",
     "attempts_max",
     "default_delay_ms",
@@ -30,6 +30,7 @@ const FIELDS: [&str; 22] = [
     "dedupe_window_ms",
     "single_active_consumer",
     "paused",
+    "paused_until_ms",
     "backoff",
     "aging_ms",
     "work_timeout_ms",
@@ -158,7 +159,8 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
         3 => Just(DeadLetterStrategy::AtMostOnce),
     ];
     let letters = (dead_letters(), backoffs(), strategy.boxed(), failed_settings().boxed());
-    let delivery = (prop::bool::weighted(0.15), prop::bool::weighted(0.05));
+    let pause_end = prop_oneof![6 => Just(0), 1 => START_MS..START_MS + 2000].boxed();
+    let delivery = (prop::bool::weighted(0.15), prop::bool::weighted(0.05), pause_end);
     let ends = (prop::bool::weighted(0.1), prop::bool::weighted(0.3), prop::bool::weighted(0.2));
     (times, limits, priorities, letters, delivery, ends).prop_map(
         |(times, limits, priorities, letters, delivery, ends)| {
@@ -179,6 +181,7 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
                 dedupe_window_ms,
                 single_active_consumer: delivery.0,
                 paused: delivery.1,
+                paused_until_ms: delivery.2,
                 auto_delete: ends.0,
                 idle_discards: ends.1,
                 limits_ready: ends.2,
