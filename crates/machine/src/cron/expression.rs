@@ -172,6 +172,11 @@ impl Month {
         1..=self.length
     }
 
+    /// Returns the day that is `days` before the last one, or `None` if the month is too short.
+    fn before_last(self, days: u32) -> Option<u32> {
+        (days < self.length).then(|| self.length - days)
+    }
+
     /// Returns the weekday (Monday to Friday) nearest to `day` within the month, or `None` if `day` does not exist in
     /// this month.
     fn workday(self, day: u32) -> Option<u32> {
@@ -190,8 +195,8 @@ impl Month {
     fn dates(self, items: &[Item]) -> u64 {
         let existing = self.all().fold(0, |bits, day| bits | 1 << day);
         let day_of = |item: &Item| match item {
-            Item::LastDay => Some(self.length),
-            Item::LastWorkday => self.workday(self.length),
+            Item::LastDay { before } => self.before_last(*before),
+            Item::LastWorkday { before } => self.workday(self.before_last(*before)?),
             Item::Workday(day) => self.workday(*day),
             _ => None,
         };

@@ -4,9 +4,8 @@
 use super::error::{CronError, SET_DIALECT};
 use super::field::Field;
 
-/// The problem with an item such as `L-3`.
-pub const LAST_DAY_OFFSET: &str =
-    "is an offset from the last day, which has no equivalent in Dwell's syntax: list the times instead (`--at`)";
+/// The largest `n` in `L-n`, which selects the first day of a long month.
+const DAYS_BEFORE_LAST_MAX: u32 = 30;
 
 /// One item of a field's comma-separated list, validated against the field's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,10 +15,10 @@ pub enum Item {
     /// A value or a range with an optional step: `5`, `9-17` or `10-50/20`. The range wraps around if `last` is less
     /// than `first`. Sunday is 0, except at the end of a range, where it is 7.
     Range { first: u32, last: u32, step: u32 },
-    /// `L`, the last day of the month.
-    LastDay,
-    /// `LW`, the last weekday (Monday to Friday) of the month.
-    LastWorkday,
+    /// `L`, the last day of the month, or `L-3`, the third day before it.
+    LastDay { before: u32 },
+    /// `LW`, the last weekday (Monday to Friday) of the month, or `L-3W`, the weekday nearest to `L-3`.
+    LastWorkday { before: u32 },
     /// `15W`, the weekday (Monday to Friday) nearest to the given day within the same month.
     Workday(u32),
     /// `FRI#2`, the second Friday of the month.
@@ -72,7 +71,11 @@ impl Item {
             Item::Every { step } => (field.min(), field.min() + field.size() - 1, step),
             Item::Range { first, last, step } if first <= last => (first, last, step),
             Item::Range { first, last, step } => (first, last + field.size(), step),
-            Item::LastDay | Item::LastWorkday | Item::Workday(_) | Item::Nth { .. } | Item::LastOf { .. } => return 0,
+            Item::LastDay { .. }
+            | Item::LastWorkday { .. }
+            | Item::Workday(_)
+            | Item::Nth { .. }
+            | Item::LastOf { .. } => return 0,
         };
         let values = (first..=last).step_by(step.max(1) as usize);
         values.fold(0, |bits, value| bits | 1 << ((value - field.min()) % field.size() + field.min()))
@@ -99,8 +102,10 @@ impl Item {
                 let values = (0..u64::BITS).filter(|bit| bits & (1 << bit) != 0).map(value);
                 values.collect::<Vec<_>>().join(",")
             }
-            Item::LastDay => "L".into(),
-            Item::LastWorkday => "LW".into(),
+            Item::LastDay { before: 0 } => "L".into(),
+            Item::LastDay { before } => format!("L-{before}"),
+            Item::LastWorkday { before: 0 } => "LW".into(),
+            Item::LastWorkday { before } => format!("L-{before}W"),
             Item::Workday(day) => format!("{day}W"),
             Item::Nth { weekday, nth } => format!("{}#{nth}", value(weekday)),
             Item::LastOf { weekday } => format!("{}L", value(weekday)),
@@ -170,13 +175,13 @@ fn every(field: Field, step: u32, others: &[&str]) -> Result<Item, String> {
 
 fn day_of_month(text: &str) -> Option<Result<Item, String>> {
     if text.eq_ignore_ascii_case("L") {
-        return Some(Ok(Item::LastDay));
+        return Some(Ok(Item::LastDay { before: 0 }));
     }
     if text.eq_ignore_ascii_case("LW") || text.eq_ignore_ascii_case("WL") {
-        return Some(Ok(Item::LastWorkday));
+        return Some(Ok(Item::LastWorkday { before: 0 }));
     }
-    if text.starts_with(['L', 'l']) && text[1..].starts_with('-') {
-        return Some(Err(LAST_DAY_OFFSET.into()));
+    if let Some(offset) = text.strip_prefix("L-").or_else(|| text.strip_prefix("l-")) {
+        return Some(before_last_day(offset));
     }
     if text == "-1" || text.eq_ignore_ascii_case("last") {
         return Some(Err("is not supported: use `L` for the last day".into()));
@@ -188,6 +193,18 @@ fn day_of_month(text: &str) -> Option<Result<Item, String>> {
         return Some(Err(problem.into()));
     }
     Some(single(Field::DayOfMonth, day).map(|(day, _)| Item::Workday(day)))
+}
+
+/// Parses the text after `L-`, such as `3` or `3W`.
+pub fn before_last_day(offset: &str) -> Result<Item, String> {
+    let nearest_to = offset.strip_suffix(['W', 'w']);
+    let digits = nearest_to.unwrap_or(offset);
+    let before =
+        digits.parse::<u32>().ok().filter(|before| *before <= DAYS_BEFORE_LAST_MAX && !digits.starts_with('+'));
+    let Some(before) = before else {
+        return Err(format!("needs a number from 0 to {DAYS_BEFORE_LAST_MAX} after the `L-`, as in `L-1` or `L-1W`"));
+    };
+    Ok(if nearest_to.is_some() { Item::LastWorkday { before } } else { Item::LastDay { before } })
 }
 
 fn day_of_week(text: &str) -> Option<Result<Item, String>> {

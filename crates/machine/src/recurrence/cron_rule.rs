@@ -223,6 +223,15 @@ mod tests {
         due_by(&rule(expression, zone), from, to)
     }
 
+    #[test]
+    fn days_are_counted_back_from_the_end_of_the_month() {
+        let days = |expression| due(expression, "UTC", "2031-01-01T00:00:00Z", "2031-04-01T00:00:00Z");
+        assert_eq!(days("0 12 L-1 * *"), ["30 12:00 +00:00", "27 12:00 +00:00", "30 12:00 +00:00"]);
+        // 30 March is a Sunday, and so is 2 March.
+        assert_eq!(days("0 12 L-1W * *"), ["30 12:00 +00:00", "27 12:00 +00:00", "31 12:00 +00:00"]);
+        assert_eq!(days("0 12 L-29W * *"), ["02 12:00 +00:00", "03 12:00 +00:00"]);
+    }
+
     fn vienna_spring(expression: &str) -> Vec<String> {
         due(expression, "Europe/Vienna", "2025-03-29T23:30:00Z", "2025-03-30T03:30:00Z")
     }

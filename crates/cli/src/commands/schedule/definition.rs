@@ -23,6 +23,7 @@ Cron expressions:
   An optional leading field sets the seconds. Each field is a comma-separated list of:
   *  5  9-17  22-2  */15  10-50/20  MON  FRI-MON  MONDAY
   L      the last day of the month       LW     the last weekday of the month
+  L-1    the day before the last         L-1W   the weekday nearest that day
   15W    the weekday nearest the 15th
   FRI#2  the second Friday               FRIL   the last Friday
   @yearly @annually @monthly @weekly @daily @midnight @hourly

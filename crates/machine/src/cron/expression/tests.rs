@@ -77,7 +77,7 @@ fn an_error_names_the_field_the_item_and_the_remedy() {
         ("0 9 * * 1DAY", "day of week: `1DAY` is not a valid day of the week: use 0 to 7, or a name such as `MON`"),
         ("x * * * *", "minute: `x` is not a number: use 0 to 59"),
         ("H * * * *", "minute: `H` is unsupported Jenkins syntax: use a number, and spread firings with `--jitter`"),
-        ("0 9 L-3 * *", "day of month: `L-3` is an offset from the last day, which has no equivalent"),
+        ("0 9 L-31 * *", "day of month: `L-31` needs a number from 0 to 30 after the `L-`"),
         ("0 9 W * *", "day of month: `W` needs a single day before the `W`: use `15W`"),
         ("0 9 1-15W * *", "day of month: `1-15W` needs a single day before the `W`"),
         ("0 9 32W * *", "day of month: `32W` is out of range: use 1 to 31"),

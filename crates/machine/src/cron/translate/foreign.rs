@@ -107,7 +107,8 @@ fn transition_warning(dialect: CronDialect, hours: &Selection) -> Option<String>
 }
 
 fn nearest_weekday_warning(dialect: CronDialect, dates: &Selection) -> Option<String> {
-    let has_nearest = dates.specials.iter().any(|item| matches!(item, Item::Workday(_)));
+    let has_nearest =
+        dates.specials.iter().any(|item| matches!(item, Item::Workday(_) | Item::LastWorkday { before: 1.. }));
     (has_nearest && dialect != EventBridge).then(|| {
         format!(
             "`W` fires on the nearest weekday in every month that has the given day; {dialect} deviates from that \

@@ -3,8 +3,11 @@
 use crate::cron::dialect::CronDialect::{self, EventBridge, Kubernetes, Spring};
 use crate::cron::error::CronError;
 use crate::cron::field::Field;
-use crate::cron::item::{Item, LAST_DAY_OFFSET};
+use crate::cron::item::{Item, before_last_day};
 use crate::cron::selection::Selection;
+
+/// The largest `n` for which `L-n` exists in every month.
+const SPRING_BEFORE_LAST_MAX: u32 = 27;
 
 /// Returns the values that `text` selects in `dialect`, in Dwell's numbering.
 pub fn parse(dialect: CronDialect, field: Field, text: &str) -> Result<Selection, CronError> {
@@ -40,10 +43,17 @@ impl Parser {
     }
 
     fn special_date(&self, text: &str) -> Result<Option<Item>, String> {
+        if let Some(offset) = text.strip_prefix("L-") {
+            let item = before_last_day(offset)?;
+            if self.dialect == Spring && !matches!(item, Item::LastDay { before: 1..=SPRING_BEFORE_LAST_MAX }) {
+                return Err(format!("has no equivalent for Spring: use `L-1` to `L-{SPRING_BEFORE_LAST_MAX}`"));
+            }
+            return Ok(Some(item));
+        }
+
         match text {
-            "L" => Ok(Some(Item::LastDay)),
-            "LW" => Ok(Some(Item::LastWorkday)),
-            _ if text.starts_with("L-") => Err(LAST_DAY_OFFSET.into()),
+            "L" => Ok(Some(Item::LastDay { before: 0 })),
+            "LW" => Ok(Some(Item::LastWorkday { before: 0 })),
             _ => text.strip_suffix('W').map(|day| self.value(day).map(Item::Workday)).transpose(),
         }
     }

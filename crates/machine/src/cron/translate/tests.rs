@@ -106,6 +106,9 @@ fn expressions_are_translated_to_readable_forms() {
         (Spring, "0 0 0 1,15 * 5", "0 0 1,15 * +FRI"),
         (Spring, "0 0 0 15 * SAT,SUN", "0 0 15 * +SUN,SAT"),
         (Quartz, "30 0 9 ? * 2-6 *", "30 0 9 * * MON-FRI"),
+        (Quartz, "0 0 12 L-1 * ?", "0 12 L-1 * *"),
+        (Quartz, "0 0 12 l-2w * ?", "0 12 L-2W * *"),
+        (Quartz, "0 0 12 L-0 * ?", "0 12 L * *"),
         (EventBridge, "0 10 * * ? *", "0 10 * * *"),
         (EventBridge, "cron(0/30 20-2 ? * 6L *)", "*/30 0-2,20-23 * * FRIL"),
     ] {
@@ -135,6 +138,7 @@ fn a_refusal_gives_the_reason_or_the_remedy() {
         (Dwell, &"1,".repeat(600), "at most 1024 bytes"),
         (Kubernetes, "@every 1h30m", "--every 1h30m"),
         (Spring, "0 9 * * *", "Spring expects 6 fields"),
+        (Spring, "0 0 9 L-1W * ?", "use `L-1` to `L-27`"),
         (Quartz, "0 0 9 * * 2", "`?` in exactly one"),
         (EventBridge, "rate(5 minutes)", "--every 5minutes"),
         (EventBridge, "0 9 * * ? 2030", "--start-at"),

@@ -188,7 +188,7 @@ async fn schedules(checks: &mut Checks, client: &mut RawClient) {
         (cron("0 9 * MON *", "UTC"), "month: `MON`"),
         (cron("0 9 MON-FRI * *", "UTC"), "day of month: `MON-FRI`"),
         (cron("0 9 1 * JAN", "UTC"), "day of week: `JAN`"),
-        (cron("0 9 L-3 * *", "UTC"), "day of month: `L-3`"),
+        (cron("0 9 L-31 * *", "UTC"), "day of month: `L-31`"),
         (cron("CRON_TZ=Europe/Vienna 0 9 * * *", "UTC"), "time_zone"),
         (cron("0 0 * * *", "Mars/Olympus"), "time_zone"),
         (Some(Recurrence::Interval(Interval { every_ms: 99, anchor_ms: None })), "every_ms"),
