@@ -73,6 +73,10 @@ impl Calendar {
         Ok(ZonedCalendar::new(&self.rules, zone))
     }
 
+    pub(crate) fn zone(&self) -> &Zone {
+        &self.zone
+    }
+
     /// Returns whether a weekly period runs past midnight. Such a calendar cannot count working days.
     pub fn has_overnight_period(&self) -> bool {
         self.rules.has_overnight_period

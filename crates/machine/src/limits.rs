@@ -217,6 +217,10 @@ pub const FIRINGS_FORECAST_MAX: usize = 2000;
 pub const SCHEDULE_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Maximum number of due times to process for each schedule in one timer tick.
 pub const FIRINGS_STEP_MAX: usize = 100;
+/// Maximum number of closed periods that the search for a schedule's next due time passes.
+pub const CLOSED_PERIODS_MAX: usize = 1000;
+/// Maximum number of days by which a calendar moves a due time. One that would move further is skipped.
+pub const MOVE_DAYS_MAX: i64 = 100;
 /// Maximum length of a calendar interval in days.
 pub const INTERVAL_DAYS_MAX: u32 = 3650;
 /// Maximum length of a calendar interval in months.

@@ -2,109 +2,152 @@
 //!
 //! A [`Timetable`] is a validated and parsed [`Recurrence`]. It computes due times without further parsing and without
 //! reading a clock. Each replica computes due times independently, so the results must depend only on the schedule's
-//! definition and the active tzdb version.
+//! definition, its calendar and the active tzdb version.
 
 mod cron_rule;
 mod calendar_interval;
 pub(crate) mod description;
 pub(crate) mod periods;
+mod rule;
+mod moves;
+mod skips;
+#[cfg(test)]
+mod calendar_tests;
 
-use crate::command::{Cron, Pattern, Recurrence, ScheduleDefinition};
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::calendar::Calendar;
+use crate::command::{Cron, Recurrence, ScheduleDefinition, WhenClosed};
 use crate::cron::{RecurrenceError, parse_times};
-use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
+use crate::limits::{FIRINGS_STEP_MAX, SET_TIME_MS_MAX};
+use crate::record::SettledRecord;
 use crate::refusal::Refusal;
 use crate::time_zones::TimeZoneDatabase;
-use calendar_interval::Series;
-use cron_rule::CronRule;
+use moves::{Direction, Moves};
+use rule::Rule;
+use skips::Skips;
 
-/// A validated and parsed recurrence.
+/// A schedule's calendar, with what the schedule remembers of changes to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScheduleCalendar {
+    pub(crate) compiled: Arc<Calendar>,
+    pub(crate) settled: Option<SettledRecord>,
+}
+
+impl From<Arc<Calendar>> for ScheduleCalendar {
+    fn from(compiled: Arc<Calendar>) -> ScheduleCalendar {
+        ScheduleCalendar { compiled, settled: None }
+    }
+}
+
+/// A validated and parsed recurrence. A calendar may skip or move its *occurrences*, and the results are the due times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timetable {
     rule: Rule,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Rule {
-    Cron(Box<CronRule>),
-    Interval {
-        every_ms: u64,
-        /// The offset of the due times within the interval, equal to `due_ms % every_ms`.
-        phase_ms: u64,
-    },
-    Dates(Box<[u64]>),
-    CalendarInterval(Box<Series>),
+    calendar: Option<ScheduleCalendar>,
+    when_closed: WhenClosed,
 }
 
 impl Timetable {
     /// Validates and parses a recurrence. Its time zone is resolved in `zones`.
     pub fn new(recurrence: &Recurrence, zones: &TimeZoneDatabase) -> Result<Timetable, RecurrenceError> {
-        let rule = match &recurrence.pattern {
-            None => return Err(RecurrenceError::Empty),
-            Some(Pattern::Cron(cron)) => Rule::Cron(Box::new(CronRule::new(cron, zones)?)),
-            Some(Pattern::Interval(interval)) => {
-                let every_ms = interval.every_ms;
-                if every_ms < INTERVAL_MS_MIN {
-                    return Err(RecurrenceError::IntervalShort { every_ms });
-                }
-                Rule::Interval { every_ms, phase_ms: interval.anchor_ms % every_ms }
-            }
-            Some(Pattern::CalendarInterval(interval)) => {
-                Rule::CalendarInterval(Box::new(Series::new(interval, zones)?))
-            }
-            Some(Pattern::Dates(dates)) => Rule::Dates(ascending(&dates.at_ms)?.into()),
-        };
-        Ok(Timetable { rule })
+        Ok(Timetable { rule: Rule::new(recurrence, zones)?, calendar: None, when_closed: WhenClosed::Skip })
+    }
+
+    /// Returns the same recurrence with another calendar.
+    pub fn with_calendar(&self, calendar: ScheduleCalendar) -> Timetable {
+        Timetable { rule: self.rule.clone(), calendar: Some(calendar), when_closed: self.when_closed }
     }
 
     /// Returns the first due time strictly after `after_ms`.
     ///
     /// Returns `None` if the recurrence is a list of dates that have all passed, or a cron expression with no match
-    /// within 100 years.
+    /// within 100 years, or if the calendar skips every occurrence that the search reaches.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
-        match &self.rule {
-            Rule::Cron(rule) => rule.next_after(after_ms),
-            Rule::Interval { every_ms, phase_ms } => {
-                let passed_ms = after_ms % every_ms;
-                let left_ms =
-                    if *phase_ms > passed_ms { phase_ms - passed_ms } else { every_ms - (passed_ms - phase_ms) };
-                after_ms.checked_add(left_ms)
-            }
-            Rule::CalendarInterval(series) => series.next_after(after_ms),
-            Rule::Dates(dates) => dates.get(dates.partition_point(|date| *date <= after_ms)).copied(),
+        if let Some(moves) = self.moves() {
+            return moves.next_after(after_ms);
+        }
+
+        match self.skips() {
+            Some(skips) => skips.next_after(&self.rule, after_ms),
+            None => self.rule.next_after(after_ms),
         }
     }
 
     /// Returns the time from which a schedule resumes after a time zone database update. The schedule fires next at the
     /// first due time after the returned time.
     ///
-    /// `before` is the old database, and `due_ms` is the next due time that was computed from it. See
-    /// `CronRule::resumes_after`.
-    pub fn resumes_after(&self, recurrence: &Recurrence, before: &TimeZoneDatabase, due_ms: u64, now_ms: u64) -> u64 {
-        match (&self.rule, recurrence.time_zone().and_then(|name| before.zone(name))) {
-            (Rule::Cron(rule), Some(zone)) => rule.resumes_after(zone, due_ms, now_ms),
-            (Rule::CalendarInterval(series), Some(zone)) => series.resumes_after(zone, due_ms).unwrap_or(now_ms),
-            _ => now_ms,
+    /// `before` is the timetable under the old database, and `due_ms` is the next due time that was computed from it.
+    /// See `CronRule::resumes_after`.
+    pub fn resumes_after(&self, before: &Timetable, due_ms: u64, now_ms: u64) -> u64 {
+        if self.moves().is_some() {
+            return self.rule.resumes_at_local_time(&before.rule, due_ms, now_ms);
+        }
+
+        // The calendar may now be open at occurrences that it would have skipped.
+        let has_skipped = self.calendar.is_some() && before.next_after(now_ms) == Some(due_ms);
+        let occurrence_ms = if has_skipped { before.rule.next_after(now_ms) } else { None };
+        self.rule.resumes_after(&before.rule, occurrence_ms.unwrap_or(due_ms), now_ms)
+    }
+
+    /// Returns the record that keeps another calendar from repeating the occurrences that are due until `at_ms`, or
+    /// `None` if no calendar moves them.
+    pub fn settled_at(&self, at_ms: u64) -> Option<SettledRecord> {
+        let pending_wall_ms = self.moves()?.first_pending(at_ms).unwrap_or(SET_TIME_MS_MAX.cast_signed());
+        Some(SettledRecord { at_ms, pending_wall_ms })
+    }
+
+    /// Returns the old and the new due time of the occurrences that this timetable has after `at_ms`, and that
+    /// `successor` moves to `at_ms` or earlier. Examines up to [`FIRINGS_STEP_MAX`] occurrences.
+    pub fn moved_into_the_past(&self, successor: &Timetable, at_ms: u64) -> Vec<(u64, u64)> {
+        let (Some(old), Some(new)) = (self.moves(), successor.moves()) else { return Vec::new() };
+        let pending = std::iter::successors(old.first_pending(at_ms), |wall_ms| old.occurrence_from(wall_ms + 1));
+        let nearby = pending.take(FIRINGS_STEP_MAX).take_while(|wall_ms| !new.is_after_day_of(*wall_ms, at_ms));
+
+        let due_times = nearby.filter_map(|wall_ms| old.due_ms(wall_ms).zip(new.due_ms(wall_ms)));
+        due_times.filter(|(old_ms, new_ms)| *old_ms > at_ms && *new_ms <= at_ms).collect()
+    }
+
+    /// Estimates the time within a range at which the calendar lets the schedule be due.
+    pub fn active_ms(&self, range_ms: Range<u64>) -> u64 {
+        match &self.calendar {
+            Some(calendar) => Skips::new(&calendar.compiled, self.when_closed).active_ms(range_ms),
+            None => range_ms.end.saturating_sub(range_ms.start),
         }
     }
-}
 
-fn ascending(dates: &[u64]) -> Result<&[u64], RecurrenceError> {
-    if dates.is_empty() {
-        return Err(RecurrenceError::DatesEmpty);
+    fn moves(&self) -> Option<Moves<'_>> {
+        let calendar = self.calendar.as_ref()?;
+        let direction = match self.when_closed {
+            WhenClosed::Skip | WhenClosed::SkipDay => return None,
+            WhenClosed::NextDay => Direction::Forward,
+            WhenClosed::PreviousDay => Direction::Backward,
+        };
+        Some(Moves::new(&self.rule, &calendar.compiled, direction, calendar.settled))
     }
-    if dates.len() > DATES_MAX {
-        return Err(RecurrenceError::DatesMany { count: dates.len() });
-    }
-    match dates.windows(2).position(|pair| pair[0] >= pair[1]) {
-        Some(before) => Err(RecurrenceError::DatesUnsorted { index: before + 1 }),
-        None => Ok(dates),
+
+    fn skips(&self) -> Option<Skips<'_>> {
+        let calendar = self.calendar.as_ref()?;
+        let is_skipping = matches!(self.when_closed, WhenClosed::Skip | WhenClosed::SkipDay);
+        is_skipping.then(|| Skips::new(&calendar.compiled, self.when_closed))
     }
 }
 
 /// Returns the first due time strictly after `after_ms` that lies between the schedule's start (inclusive) and end
 /// (exclusive).
 pub fn next_due(definition: &ScheduleDefinition, timetable: &Timetable, after_ms: u64) -> Option<u64> {
-    let due_ms = timetable.next_after(after_ms.max(definition.start_at_ms.saturating_sub(1)))?;
+    within_bounds(definition, after_ms, |after_ms| timetable.next_after(after_ms))
+}
+
+/// Returns whether a schedule has occurrences after `after_ms` that its calendar could skip.
+pub fn has_skippable_occurrence(definition: &ScheduleDefinition, timetable: &Timetable, after_ms: u64) -> bool {
+    let next = |after_ms| timetable.rule.next_after(after_ms);
+    timetable.skips().is_some() && within_bounds(definition, after_ms, next).is_some()
+}
+
+fn within_bounds(definition: &ScheduleDefinition, after_ms: u64, next: impl Fn(u64) -> Option<u64>) -> Option<u64> {
+    let due_ms = next(after_ms.max(definition.start_at_ms.saturating_sub(1)))?;
     (definition.end_at_ms == 0 || due_ms < definition.end_at_ms).then_some(due_ms)
 }
 
@@ -131,20 +174,28 @@ fn mix(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Parses the recurrence of a schedule definition. Returns an error if the recurrence is invalid.
-pub fn parse_timetable(definition: &ScheduleDefinition, zones: &TimeZoneDatabase) -> Result<Timetable, Refusal> {
-    Timetable::new(&definition.recurrence, zones).map_err(|error| Refusal::BadRecurrence { reason: error.to_string() })
+/// Parses the recurrence of a schedule definition, whose calendar is `calendar`. Returns an error if the recurrence is
+/// invalid.
+pub fn parse_timetable(
+    definition: &ScheduleDefinition,
+    zones: &TimeZoneDatabase,
+    calendar: Option<ScheduleCalendar>,
+) -> Result<Timetable, Refusal> {
+    let parsed = Timetable::new(&definition.recurrence, zones);
+    let timetable = parsed.map_err(|error| Refusal::BadRecurrence { reason: error.to_string() })?;
+    Ok(Timetable { calendar, when_closed: definition.when_closed(), ..timetable })
 }
 
-/// Returns a schedule's first `limit` due times after `after_ms`, using the given time zone database. The
-/// result has at most `firings_max` entries if the definition sets that limit.
+/// Returns a schedule's first `limit` due times after `after_ms`, using the given time zone database and
+/// calendar. The result has at most `firings_max` entries if the definition sets that limit.
 pub fn preview(
     definition: &ScheduleDefinition,
     zones: &TimeZoneDatabase,
+    calendar: Option<ScheduleCalendar>,
     after_ms: u64,
     limit: usize,
 ) -> Result<Vec<u64>, Refusal> {
-    let timetable = parse_timetable(definition, zones)?;
+    let timetable = parse_timetable(definition, zones, calendar)?;
     let limit = if definition.firings_max == 0 { limit } else { limit.min(definition.firings_max as usize) };
     let next = |after_ms: u64| next_due(definition, &timetable, after_ms);
     Ok(std::iter::successors(next(after_ms), |due_ms| next(*due_ms)).take(limit).collect())
@@ -157,8 +208,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::command::{Cron, Dates, Interval};
+    use crate::command::{Dates, Interval, Pattern};
     use crate::cron::expression::GRAMMAR;
+    use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
 
     fn timetable(pattern: Option<Pattern>) -> Result<Timetable, RecurrenceError> {
         Timetable::new(&Recurrence { pattern }, &TimeZoneDatabase::original())

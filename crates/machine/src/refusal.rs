@@ -132,8 +132,16 @@ pub enum Refusal {
     BadCursor,
     #[error("schedule `{schedule}` does not exist")]
     ScheduleNotFound { schedule: String },
-    #[error("schedule `{schedule}` already exists with a different definition")]
-    ScheduleDiffers { schedule: String },
+    #[error(
+        "schedule `{schedule}` already exists with version {version} and a different definition; to update it, declare \
+         it with a higher version"
+    )]
+    ScheduleDiffers { schedule: String, version: u32 },
+    #[error(
+        "the schedule would never fire, because calendar `{calendar}` is closed at all of its times; check both time \
+         zones, or choose another `when_closed`"
+    )]
+    ScheduleNeverOpen { calendar: String },
     #[error("schedule `{schedule}` has changed since it was read; read it again and repeat the change")]
     ScheduleChanged { schedule: String },
     #[error("schedule `{schedule}` is suspended, because {}", .suspension.explain(WorkKind::Schedule, .owner))]

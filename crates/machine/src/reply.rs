@@ -163,6 +163,15 @@ pub enum Reply {
         /// `false` if the schedule already existed.
         created: bool,
     },
+    /// The reply to a declaration that raised a schedule's version, or to an edit.
+    ScheduleUpdated,
+    /// The reply to a declaration that had no effect, because the schedule has a higher version.
+    ScheduleSuperseded {
+        /// The schedule's version.
+        version: u32,
+    },
+    /// The reply to a repeated declaration that had no effect, because the schedule has been edited since.
+    ScheduleEditKept,
     /// The reply to a command that declares a calendar.
     CalendarDeclared(CalendarOutcome),
     /// The reply to a command that triggers a schedule manually.

@@ -138,7 +138,7 @@ impl State {
         queues.count_all();
         let mut schedules = Schedules::default();
         store.for_each_by_id(Table::Schedules, |id, row: ScheduleRecord| {
-            schedules.link(&mut quotas, Schedule::new(id, row, Arc::clone(tzdb.database())));
+            schedules.link(&mut quotas, Schedule::new(id, row, Arc::clone(tzdb.database()), &calendars));
             Ok(())
         })?;
         Ok(State {

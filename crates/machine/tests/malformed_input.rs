@@ -191,7 +191,7 @@ proptest! {
         after_ms in prop_oneof![Just(START_MS), Just(0), Just(u64::MAX), any::<u64>()],
     ) {
         let Ok(definition) = ScheduleDefinition::decode(definition) else { return Ok(()) };
-        if let Ok(due_ms) = catch_panic(|| preview(&definition, &TimeZoneDatabase::original(), after_ms, 5))? {
+        if let Ok(due_ms) = catch_panic(|| preview(&definition, &TimeZoneDatabase::original(), None, after_ms, 5))? {
             prop_assert!(due_ms.iter().all(|due_ms| *due_ms > after_ms), "{due_ms:?}");
         }
     }
@@ -205,7 +205,7 @@ proptest! {
     ) {
         let pattern = Some(Pattern::Cron(Cron { expression, time_zone: zone, grammar }));
         let definition = ScheduleDefinition { recurrence: Recurrence { pattern }, ..Default::default() };
-        if let Ok(due_ms) = catch_panic(|| preview(&definition, &TimeZoneDatabase::original(), after_ms, 5))? {
+        if let Ok(due_ms) = catch_panic(|| preview(&definition, &TimeZoneDatabase::original(), None, after_ms, 5))? {
             prop_assert!(due_ms.iter().all(|due_ms| *due_ms > after_ms), "{due_ms:?}");
         }
     }
@@ -223,7 +223,7 @@ proptest! {
         let Ok(zones) = catch_panic(|| TimeZoneDatabase::check("2099z", &zones))? else { return Ok(()) };
         let pattern = Some(Pattern::Cron(Cron::new(expression, "Lunar/Base").unwrap()));
         let definition = ScheduleDefinition { recurrence: Recurrence { pattern }, ..Default::default() };
-        let due_ms = must(catch_panic(|| preview(&definition, &zones, after_ms, 20))?)?;
+        let due_ms = must(catch_panic(|| preview(&definition, &zones, None, after_ms, 20))?)?;
         prop_assert!(due_ms.is_sorted_by(|one, next| one < next) && due_ms.iter().all(|due_ms| *due_ms > after_ms), "{due_ms:?}");
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use super::error::ApplyResult;
 use super::message::gate;
+use super::schedule;
 use super::step::Step;
 use crate::calendar::{Calendar, InvalidCalendar};
 use crate::command::{DeclareCalendar, DeleteCalendar};
@@ -93,5 +94,6 @@ pub fn on_changed(step: &mut Step<'_, impl Store>, changed: &ChangedCalendars) -
         gate::update(step, queue_id);
     }
 
+    schedule::on_calendars_changed(step, changed);
     Ok(())
 }

@@ -2,67 +2,139 @@
 
 pub(crate) mod firing;
 
-use super::error::ApplyResult;
+use std::cmp::Ordering;
+
+use super::error::{ApplyError, ApplyResult};
 use super::publish::pushable;
 use super::step::Step;
 use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, Owner, ScheduleControl, Suspension};
 use crate::effect::Effect;
 use crate::record::FiringRecord;
-use crate::recurrence::parse_timetable;
+use crate::recurrence::{ScheduleCalendar, has_skippable_occurrence, next_due, parse_timetable};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
-use crate::state::{Counter, Resource};
+use crate::state::{ChangedCalendars, Counter, Resource};
 use crate::store::Store;
 
-/// Creates or replaces a schedule. Succeeds if the schedule already exists with an equivalent definition.
+/// Creates a schedule, edits it, or compares the declaration with the schedule's latest one.
 pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> ApplyResult {
-    let account = step.quotas.account(&command.owner);
-    let existing = step.schedules.names().get(&command.schedule).copied();
-    let mut bytes_before = 0;
-    if let Some(id) = existing {
-        let row = step.schedules[id].row();
-        if row.definition.is_equivalent(&command.definition) {
-            let owner = Owner { name: command.owner, id: command.owner_id };
-            if row.owner() != owner {
-                step.schedule_handler().set_owner(id, owner);
-            }
-            on_declared(step, id);
-            if command.paused && command.replace {
-                pause_or_resume(step, id, ScheduleControl::Pause);
-            }
-            return Ok(Reply::ScheduleDeclared { created: false });
+    let Some(id) = step.schedules.names().get(&command.schedule).copied() else { return create(step, command) };
+    let row = step.schedules[id].row();
+    let version = row.version;
+    let is_equivalent = row.definition.is_equivalent(&command.definition);
+    if !is_equivalent && command.if_revision.is_some_and(|revision| revision != row.definition.revision()) {
+        return Err(Refusal::ScheduleChanged { schedule: command.schedule }.into());
+    }
+
+    match command.version.cmp(&version) {
+        Ordering::Greater => {
+            let raised = command.version;
+            update(step, id, command, is_equivalent)?;
+            step.schedules.modify(id).set_declaration(step.store, raised, None);
+            Ok(Reply::ScheduleUpdated)
         }
-        if !command.replace {
-            return Err(Refusal::ScheduleDiffers { schedule: command.schedule }.into());
+        _ if command.if_revision.is_some() => {
+            let declared = row.declared_digest.unwrap_or_else(|| row.definition.declaration_digest());
+            update(step, id, command, is_equivalent)?;
+            step.schedules.modify(id).set_declaration(step.store, version, Some(declared));
+            Ok(Reply::ScheduleUpdated)
         }
-        if command.if_revision.is_some_and(|revision| revision != row.definition.revision()) {
-            return Err(Refusal::ScheduleChanged { schedule: command.schedule }.into());
+        Ordering::Less => Ok(Reply::ScheduleSuperseded { version }),
+        Ordering::Equal if is_equivalent => {
+            take_over(step, id, command);
+            Ok(Reply::ScheduleDeclared { created: false })
         }
-        if row.owner == command.owner {
-            bytes_before = row.definition.memory_bytes();
+        // The user was not authorized for the edited message, and so does not become the owner.
+        Ordering::Equal if row.declared_digest == Some(command.definition.declaration_digest()) => {
+            Ok(Reply::ScheduleEditKept)
         }
-    } else if command.if_revision.is_some() {
+        Ordering::Equal => Err(Refusal::ScheduleDiffers { schedule: command.schedule, version }.into()),
+    }
+}
+
+fn create(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> ApplyResult {
+    if command.if_revision.is_some() {
         return Err(Refusal::ScheduleNotFound { schedule: command.schedule }.into());
-    } else {
-        step.quotas.check(&account, Resource::Schedules, 1)?;
     }
-    step.calendars.check_reference(&command.definition.calendar)?;
-    parse_timetable(&command.definition, step.tzdb.database())?;
-    pushable::check(step, std::slice::from_ref(&command.definition.message))?;
-    step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, command.definition.memory_bytes())?;
-    let id = existing.unwrap_or_else(|| step.meta.next(Counter::Schedule));
+
+    let account = step.quotas.account(&command.owner);
+    step.quotas.check(&account, Resource::Schedules, 1)?;
+    check_definition(step, &command, 0)?;
+
+    let id = step.meta.next(Counter::Schedule);
     let paused = command.paused;
-    let skipped_ms = step.schedule_handler().put(id, command);
-    if let Some(due_ms) = skipped_ms {
-        let fired_ms = step.clock.now_ms();
-        firing::report(step, id, FiringRecord { due_ms, fired_ms, skipped: true, ..FiringRecord::default() });
-        step.schedules[id].write(step.store);
-    }
-    on_declared(step, id);
+    put(step, id, command);
     if paused {
         pause_or_resume(step, id, ScheduleControl::Pause);
     }
-    Ok(Reply::ScheduleDeclared { created: existing.is_none() })
+    Ok(Reply::ScheduleDeclared { created: true })
+}
+
+fn update(step: &mut Step<'_, impl Store>, id: u64, command: DeclareSchedule, is_equivalent: bool) -> Result<(), ApplyError> {
+    let paused = command.paused;
+    if is_equivalent {
+        take_over(step, id, command);
+    } else {
+        let row = step.schedules[id].row();
+        let bytes_before = if row.owner == command.owner { row.definition.memory_bytes() } else { 0 };
+        check_definition(step, &command, bytes_before)?;
+        put(step, id, command);
+    }
+
+    if paused {
+        pause_or_resume(step, id, ScheduleControl::Pause);
+    }
+    Ok(())
+}
+
+/// Checks that a definition can fire, and that its owner has room for it in place of `bytes_before`.
+fn check_definition(step: &mut Step<'_, impl Store>, command: &DeclareSchedule, bytes_before: usize) -> Result<(), ApplyError> {
+    let definition = &command.definition;
+    step.calendars.check_reference(&definition.calendar)?;
+    let calendar = step.calendars.find(&definition.calendar).cloned().map(ScheduleCalendar::from);
+    let timetable = parse_timetable(definition, step.tzdb.database(), calendar)?;
+    let now_ms = step.clock.now_ms();
+    if has_skippable_occurrence(definition, &timetable, now_ms) && next_due(definition, &timetable, now_ms).is_none() {
+        return Err(Refusal::ScheduleNeverOpen { calendar: definition.calendar.clone() }.into());
+    }
+
+    pushable::check(step, std::slice::from_ref(&definition.message))?;
+    let account = step.quotas.account(&command.owner);
+    step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, definition.memory_bytes())?;
+    Ok(())
+}
+
+fn put(step: &mut Step<'_, impl Store>, id: u64, command: DeclareSchedule) {
+    if let Some(due_ms) = step.schedule_handler().put(id, command) {
+        report_skipped(step, id, due_ms);
+    }
+    on_declared(step, id);
+}
+
+/// Makes the user who has declared an equivalent definition the owner.
+fn take_over(step: &mut Step<'_, impl Store>, id: u64, command: DeclareSchedule) {
+    let owner = Owner { name: command.owner, id: command.owner_id };
+    if step.schedules[id].row().owner() != owner {
+        step.schedule_handler().set_owner(id, owner);
+    }
+    on_declared(step, id);
+}
+
+/// Recomputes the next due times of the schedules whose calendars have changed.
+pub fn on_calendars_changed(step: &mut Step<'_, impl Store>, changed: &ChangedCalendars) {
+    let schedules = step.schedules.with_calendar(|name| changed.contains_key(name));
+    let ids: Vec<u64> = schedules.map(|schedule| schedule.id).collect();
+    for id in ids {
+        if let Some(due_ms) = step.schedule_handler().switch_calendar(id) {
+            report_skipped(step, id, due_ms);
+        }
+    }
+}
+
+fn report_skipped(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) {
+    let fired_ms = step.clock.now_ms();
+    firing::report(step, id, FiringRecord { due_ms, fired_ms, skipped: true, ..FiringRecord::default() });
+    step.schedules[id].write(step.store);
 }
 
 /// Lifts any suspension, because the declaring user was authorized and is now the owner.
@@ -83,7 +155,7 @@ pub fn set_suspension(step: &mut Step<'_, impl Store>, id: u64, suspension: Opti
     let row = schedule.row();
     match suspension {
         // A finished schedule misses no firing, so it needs no alert, and is still removed in time.
-        Some(_) if !row.paused && !schedule.is_finished() => {
+        Some(_) if !row.paused && (!schedule.is_finished() || schedule.is_dormant(step.clock.now_ms())) => {
             step.schedules.set_forbidden(id, true);
             set_paused(step, id, true);
         }

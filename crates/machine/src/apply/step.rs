@@ -153,7 +153,7 @@ impl<'a, S> Step<'a, S> {
     }
 
     pub fn schedule_handler(&mut self) -> ScheduleHandler<'_, S> {
-        let Step { store, clock, tzdb, schedules, timers, quotas, .. } = self;
-        ScheduleHandler { store, clock, zones: tzdb.database(), schedules, timers, quotas }
+        let Step { store, clock, tzdb, calendars, schedules, timers, quotas, .. } = self;
+        ScheduleHandler { store, clock, zones: tzdb.database(), calendars, schedules, timers, quotas }
     }
 }

@@ -3,7 +3,7 @@
 use super::message::PublishMessage;
 use crate::cron::{GRAMMAR, RecurrenceError, parse_expression, parse_times};
 
-/// A command that creates or replaces a schedule.
+/// A command that creates or updates a schedule. Tag 3 is reserved.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeclareSchedule {
     /// The schedule's name.
@@ -12,9 +12,10 @@ pub struct DeclareSchedule {
     /// The schedule's definition, with defaults filled in.
     #[prost(message, required, tag = "2")]
     pub definition: ScheduleDefinition,
-    /// Whether to replace an existing schedule whose definition differs. If `false`, such a conflict is an error.
-    #[prost(bool, tag = "3")]
-    pub replace: bool,
+    /// The version of the declaration. A higher version than the schedule's updates it, a lower one has no effect, and
+    /// the same one must match the schedule or its latest declaration.
+    #[prost(uint32, tag = "9")]
+    pub version: u32,
     /// The user who declares the schedule, or empty if authentication is disabled. The user becomes its
     /// [owner](crate::Owner), which lifts any suspension.
     #[prost(string, tag = "5")]
@@ -22,11 +23,11 @@ pub struct DeclareSchedule {
     /// That user's [ID](crate::UserRecord::id).
     #[prost(uint64, tag = "8")]
     pub owner_id: u64,
-    /// The [revision](ScheduleDefinition::revision) that the existing definition must have to be replaced. If set, a
-    /// missing schedule is not created.
+    /// The [revision](ScheduleDefinition::revision) that the existing definition must have. If set, the command is an
+    /// edit, which needs no higher version and does not create a missing schedule.
     #[prost(fixed64, optional, tag = "6")]
     pub if_revision: Option<u64>,
-    /// Whether to pause a new schedule or, with `replace`, an existing one. No declaration undoes a user's pause.
+    /// Whether to pause a new or updated schedule. No declaration undoes a user's pause.
     #[prost(bool, tag = "7")]
     pub paused: bool,
 }
@@ -210,6 +211,21 @@ impl ScheduleDefinition {
         self.recurrence.is_equivalent(&recurrence) && ScheduleDefinition { recurrence, ..self.clone() } == *other
     }
 
+    /// Returns a hash by which a repeated declaration is recognized after an edit. It omits the anchor, whose default
+    /// is taken from the edited schedule or from the clock.
+    pub(crate) fn declaration_digest(&self) -> u64 {
+        let mut definition = self.clone();
+        match &mut definition.recurrence.pattern {
+            Some(Pattern::Interval(interval)) => interval.anchor_ms = 0,
+            Some(Pattern::CalendarInterval(interval)) => {
+                interval.anchor_ms = 0;
+                interval.anchor_offset_s = 0;
+            }
+            Some(Pattern::Cron(_) | Pattern::Dates(_)) | None => {}
+        }
+        definition.revision()
+    }
+
     /// Returns whether this definition takes over the firings that counted against the limit of `before`. Editing the
     /// message of a series of 12 payments must not start 12 more.
     pub(crate) fn continues_count_of(&self, before: &ScheduleDefinition) -> bool {
@@ -218,9 +234,10 @@ impl ScheduleDefinition {
             && self.recurrence.is_equivalent(&before.recurrence)
     }
 
-    /// Returns whether two definitions have the same recurrence, start and end.
+    /// Returns whether two definitions have the same recurrence, start, end and calendar.
     pub(crate) fn has_same_due_times(&self, other: &ScheduleDefinition) -> bool {
         (self.start_at_ms, self.end_at_ms) == (other.start_at_ms, other.end_at_ms)
+            && (&self.calendar, self.when_closed) == (&other.calendar, other.when_closed)
             && self.recurrence.is_equivalent(&other.recurrence)
     }
 

@@ -18,6 +18,9 @@ pub enum Problem {
     /// A schedule has no future due times.
     #[error("the schedule will never fire: it has no future occurrences between its start and end times")]
     NeverDue,
+    /// A change of a schedule's calendar has closed all of its remaining occurrences.
+    #[error("the schedule will not fire again, because calendar `{0}` is closed at all of its times; change either of them")]
+    NeverOpen(String),
     /// A schedule has fired as often as its definition allows. Contains the limit.
     #[error("the schedule has reached its firing limit of {0}; raise the limit, or delete the schedule to start again")]
     FiringLimit(u32),
@@ -171,6 +174,7 @@ impl Inspector<'_> {
     pub fn declared_schedule(&mut self, schedule: &ScheduleView) -> Vec<Problem> {
         let never_due = match schedule.firings_left {
             Some(0) => Some(Problem::FiringLimit(schedule.definition.firings_max)),
+            _ if schedule.is_dormant => Some(Problem::NeverOpen(schedule.definition.calendar.clone())),
             _ => is_finished(schedule).then_some(Problem::NeverDue),
         };
         let suspended = schedule.suspension.map(|it| Problem::ScheduleSuspended(it, schedule.owner.clone()));
@@ -181,7 +185,7 @@ impl Inspector<'_> {
     /// finished.
     pub fn schedule(&mut self, schedule: &ScheduleView) -> Vec<Problem> {
         let has_run = schedule.fired > 0 || schedule.skipped > 0;
-        if has_run && is_finished(schedule) { Vec::new() } else { self.declared_schedule(schedule) }
+        if has_run && is_finished(schedule) && !schedule.is_dormant { Vec::new() } else { self.declared_schedule(schedule) }
     }
 
     fn firings(&mut self, schedule: &ScheduleView) -> Option<Problem> {

@@ -164,12 +164,14 @@ pub(super) fn count_firings(
         }
     }
     let Some(beyond_ms) = next_ms else { return };
-    // Extrapolate the remaining firings from the average interval so far, up to the schedule's end time.
-    let pace_ms = (beyond_ms.saturating_sub(first_ms) / seen.max(1)).max(1);
+    // Extrapolate the remaining firings from the average interval so far, up to the schedule's end time. The time
+    // at which its calendar allows no firing does not count.
+    let pace_ms = (schedule.active_ms(first_ms..beyond_ms) / seen.max(1)).max(1);
     let end_ms = Some(schedule.row().definition.end_at_ms).filter(|end_ms| *end_ms > 0).unwrap_or(u64::MAX);
     for count in counts.iter_mut() {
         if due_at(beyond_ms) < count.until_ms(now_ms) {
-            let left_ms = count.until_ms(now_ms).saturating_sub(delay_ms).min(end_ms).saturating_sub(beyond_ms);
+            let until_ms = count.until_ms(now_ms).saturating_sub(delay_ms).min(end_ms);
+            let left_ms = schedule.active_ms(beyond_ms..until_ms);
             count.firings = count.firings.saturating_add(left_ms.div_ceil(pace_ms));
             count.exact = false;
         }

@@ -333,6 +333,10 @@ impl TimelineScan {
         let due_times = std::iter::successors(first_ms, |due_ms| schedule.next_after(*due_ms));
         for (seen, due_ms) in (0..left).zip(due_times.take_while(|due_ms| *due_ms < range_ms.end)) {
             self.cost += 1;
+            if seen == FIRINGS_MAX && !definition.calendar.is_empty() {
+                let interval_ms = (schedule.active_ms(first_ms.unwrap_or(due_ms)..due_ms) / seen).max(1);
+                return self.extrapolate_in_calendar(schedule, due_ms, interval_ms, left - seen);
+            }
             if seen == FIRINGS_MAX {
                 let interval_ms = if let Some(Pattern::Interval(interval)) = &definition.recurrence.pattern {
                     interval.every_ms
@@ -351,6 +355,20 @@ impl TimelineScan {
             if let Some(index) = self.periods.containing(due_ms..due_ms + 1) {
                 self.timeline.buckets[index].firings += 1;
             }
+        }
+    }
+
+    /// Adds up to `left` firings from `from_ms` on, one for each `interval_ms` in which the calendar allows them.
+    fn extrapolate_in_calendar(&mut self, schedule: &Schedule, from_ms: u64, interval_ms: u64, left: u64) {
+        let end_ms = Some(schedule.row().definition.end_at_ms).filter(|end_ms| *end_ms > 0).unwrap_or(u64::MAX);
+        self.timeline.firings_estimated = true;
+        self.cost += self.timeline.buckets.len() as u64;
+
+        let mut active_ms = schedule.active_ms(from_ms..self.periods.range_ms().start.min(end_ms));
+        for bucket in &mut self.timeline.buckets {
+            let before = active_ms.div_ceil(interval_ms).min(left);
+            active_ms += schedule.active_ms(bucket.start_ms.max(from_ms)..bucket.end_ms.min(end_ms));
+            bucket.firings += active_ms.div_ceil(interval_ms).min(left) - before;
         }
     }
 }

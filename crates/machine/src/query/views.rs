@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::machine::Machine;
 use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition, Suspension};
 use crate::record::{AppliedPolicies, Counts, FiringRecord, QueueKind, Totals};
+use crate::recurrence::ScheduleCalendar;
 use crate::reply::Reply;
 use crate::state::{Clock, Exchange, Producers, Queue, Schedule, State};
 use crate::store::{Store, StoreRead, StoreResult};
@@ -136,6 +137,12 @@ pub struct ScheduleView {
     pub name: String,
     /// The schedule's definition, with defaults filled in.
     pub definition: ScheduleDefinition,
+    /// The highest version that the schedule was declared with.
+    pub version: u32,
+    /// The calendar that the definition names, for a [`preview`](crate::preview) of later due times.
+    pub calendar: Option<ScheduleCalendar>,
+    /// Whether the calendar skips all of the remaining occurrences.
+    pub is_dormant: bool,
     /// Whether the schedule is paused.
     pub paused: bool,
     /// The next due time, or 0 if the schedule is finished or paused.
@@ -166,6 +173,9 @@ impl ScheduleView {
         ScheduleView {
             name: row.name.clone(),
             definition: row.definition.clone(),
+            version: row.version,
+            calendar: schedule.calendar(),
+            is_dormant: schedule.is_dormant(clock.now_ms()),
             paused: row.paused,
             next_due_ms: schedule.next_due_ms(clock),
             held_due_ms: row.held.iter().map(|held| held.due_ms).collect(),

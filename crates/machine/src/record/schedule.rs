@@ -74,6 +74,15 @@ pub(crate) struct ScheduleRecord {
     /// The reason why the schedule must not fire for its owner.
     #[prost(enumeration = "Suspension", optional, tag = "34")]
     pub suspension: Option<i32>,
+    /// The highest version that the schedule was declared with.
+    #[prost(uint32, tag = "35")]
+    pub version: u32,
+    /// The occurrences that fired before a change of the calendar moved them.
+    #[prost(message, optional, tag = "36")]
+    pub settled: Option<SettledRecord>,
+    /// The [digest](ScheduleDefinition::declaration_digest) of the latest declaration, if the schedule was edited since.
+    #[prost(fixed64, optional, tag = "37")]
+    pub declared_digest: Option<u64>,
 }
 
 impl ScheduleRecord {
@@ -104,6 +113,17 @@ pub(crate) struct HeldFiringRecord {
     /// time.
     #[prost(uint64, tag = "2")]
     pub at_ms: u64,
+}
+
+/// The occurrences of a schedule that had fired when its calendar changed, and that the new calendar must not repeat.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct SettledRecord {
+    /// The time of the change. Due times until then are unaffected, which matters once the clock has been set back.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The first occurrence that had not fired, in milliseconds since 1970-01-01 00:00 in the calendar's time zone.
+    #[prost(int64, tag = "2")]
+    pub pending_wall_ms: i64,
 }
 
 /// One firing of a schedule.

@@ -43,25 +43,46 @@ impl Series {
         self.due_ms(&self.zone, self.index_after(before, due_ms.checked_sub(1)?)?)?.checked_sub(1)
     }
 
+    /// Returns the first local time of the series at or after `from_wall_ms`, even if the clock skips it.
+    pub fn first_wall_ms(&self, from_wall_ms: i64) -> Option<i64> {
+        let fraction_ms = (self.interval.anchor_ms % 1000).cast_signed();
+        let walls = (self.index_before(from_wall_ms / 1000)?..).map_while(|index| self.wall(index));
+        walls.map(|wall| wall * 1000 + fraction_ms).find(|wall_ms| *wall_ms >= from_wall_ms)
+    }
+
+    pub fn zone(&self) -> &Zone {
+        &self.zone
+    }
+
     fn index_after(&self, zone: &Zone, after_ms: u64) -> Option<i64> {
-        let period_s = i64::from(self.interval.days) * DAY_S + i64::from(self.interval.months) * MONTH_S;
-        let elapsed_s = i64::try_from(after_ms / 1000).ok()?.checked_sub(self.interval.anchor_wall())?;
-        // Start early, because the estimate ignores the UTC offset and the actual lengths of the months.
-        let mut index = (elapsed_s / period_s - 2).max(0);
+        let mut index = self.index_before(i64::try_from(after_ms / 1000).ok()?)?;
         while self.due_ms(zone, index)? <= after_ms {
             index += 1;
         }
         Some(index)
     }
 
-    fn due_ms(&self, zone: &Zone, index: i64) -> Option<u64> {
-        let CalendarInterval { days, months, anchor_ms, .. } = self.interval;
+    /// Returns an index from which to search for an instant or a local time, in seconds.
+    fn index_before(&self, at: i64) -> Option<i64> {
+        let period_s = i64::from(self.interval.days) * DAY_S + i64::from(self.interval.months) * MONTH_S;
+        let elapsed_s = at.checked_sub(self.interval.anchor_wall())?;
+        // Start early, because the estimate ignores the UTC offset and the actual lengths of the months.
+        Some((elapsed_s / period_s - 2).max(0))
+    }
+
+    fn wall(&self, index: i64) -> Option<i64> {
+        let CalendarInterval { days, months, .. } = self.interval;
         let anchor_wall = self.interval.anchor_wall();
         let span = Span::new().try_days(index * i64::from(days)).ok()?.try_months(index * i64::from(months)).ok()?;
         let anchor_date = civil(anchor_wall)?.date();
         // jiff clamps the day to the end of a shorter month.
         let date = anchor_date.checked_add(span).ok()?;
-        let instant = match zone.when(anchor_wall + date.duration_since(anchor_date).as_secs())? {
+        Some(anchor_wall + date.duration_since(anchor_date).as_secs())
+    }
+
+    fn due_ms(&self, zone: &Zone, index: i64) -> Option<u64> {
+        let anchor_ms = self.interval.anchor_ms;
+        let instant = match zone.when(self.wall(index)?)? {
             // The anchor itself is unambiguous, even if it lies in a repeated hour.
             Occurrence::Twice { again, .. } if u64::try_from(again) == Ok(anchor_ms / 1000) => again,
             Occurrence::Once(at) | Occurrence::Twice { first: at, .. } | Occurrence::Skipped { end: at } => at,

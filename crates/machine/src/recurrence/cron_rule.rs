@@ -56,6 +56,11 @@ impl CronRule {
         Ok(rule)
     }
 
+    /// Returns the time zone if the expression names fixed times of day.
+    pub fn fixed_zone(&self) -> Option<&Zone> {
+        (!self.any_hour).then_some(&self.zone)
+    }
+
     /// Returns the first due time after `after_ms`.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
         // Due times are whole seconds, so rounding `after_ms` down does not change the result.
@@ -115,7 +120,7 @@ impl CronRule {
     }
 
     /// Returns the first matching local time at or after `from`.
-    fn first_wall_at(&self, from: i64) -> Option<i64> {
+    pub fn first_wall_at(&self, from: i64) -> Option<i64> {
         let midnight = from - from.rem_euclid(DAY_S);
         let time = from.rem_euclid(DAY_S);
         let first_date = civil(from)?.date();

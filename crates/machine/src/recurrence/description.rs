@@ -1,11 +1,11 @@
 //! Describes schedules in English, so that users can check that a definition means what they intended.
 
-use crate::command::{CalendarInterval, Pattern, ScheduleDefinition};
+use crate::command::{CalendarInterval, Pattern, ScheduleDefinition, WhenClosed};
 use crate::cron::describe_cron;
 use crate::time_zones::zone::civil;
 
-/// Returns a description of a schedule's recurrence, firing limit and overlap policy. The text is never empty, and may
-/// change between releases.
+/// Returns a description of a schedule's recurrence, calendar, firing limit and overlap policy. The text is never
+/// empty, and may change between releases.
 pub fn describe_schedule(definition: &ScheduleDefinition) -> String {
     let mut text = match &definition.recurrence.pattern {
         Some(Pattern::Cron(cron)) => describe_cron(&cron.expression).unwrap_or_else(|_| cron.expression.clone()),
@@ -16,6 +16,15 @@ pub fn describe_schedule(definition: &ScheduleDefinition) -> String {
     };
     if let Some(time_zone) = definition.recurrence.time_zone() {
         text += &format!(" ({time_zone})");
+    }
+    if !definition.calendar.is_empty() {
+        let policy = match definition.when_closed() {
+            WhenClosed::Skip => "only in the hours",
+            WhenClosed::SkipDay => "only on the working days",
+            WhenClosed::NextDay => "moved from days off to the next working day",
+            WhenClosed::PreviousDay => "moved from days off to the previous working day",
+        };
+        text += &format!(", {policy} of calendar `{}`", definition.calendar);
     }
     if definition.firings_max > 0 {
         text += &format!(", at most {}", plural(definition.firings_max.into(), "time"));

@@ -114,7 +114,7 @@ impl Periods {
 }
 
 /// Returns the first instant at which the local clock shows `wall` or later.
-fn first_instant(zone: &Zone, wall: i64) -> Option<i64> {
+pub(super) fn first_instant(zone: &Zone, wall: i64) -> Option<i64> {
     let (Occurrence::Once(at) | Occurrence::Twice { first: at, .. } | Occurrence::Skipped { end: at }) =
         zone.when(wall)?;
     Some(at)

@@ -35,7 +35,7 @@ impl Calendars {
             let record: CalendarRecord = decode(Table::Calendars, value)?;
             let compiled = Calendar::new(&record.definition, zones);
             let compiled = compiled.map_err(|error| corrupt(Table::Calendars, error))?;
-            calendars.link(quotas, record, compiled);
+            calendars.link(quotas, record, Arc::new(compiled));
             Ok(())
         })?;
         Ok(calendars)
@@ -85,6 +85,9 @@ impl Calendars {
     /// Creates or replaces a calendar, and charges it to its owner's quota.
     pub fn put(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, record: CalendarRecord, compiled: Calendar) {
         store.put_record(Table::Calendars, record.name.as_bytes(), &record);
+        // Schedules share the compiled form, so an equal one must not become a second copy.
+        let current = self.find(&record.name).filter(|current| ***current == compiled).cloned();
+        let compiled = current.unwrap_or_else(|| Arc::new(compiled));
         self.unlink(quotas, &record.name);
         self.link(quotas, record, compiled);
     }
@@ -120,11 +123,11 @@ impl Calendars {
         Ok(changed)
     }
 
-    fn link(&mut self, quotas: &mut UserQuotas, record: CalendarRecord, compiled: Calendar) {
+    fn link(&mut self, quotas: &mut UserQuotas, record: CalendarRecord, compiled: Arc<Calendar>) {
         let owner = quotas.account(&record.owner);
         quotas.add(&owner, Resource::Calendars, 1);
         quotas.add(&owner, Resource::DefinitionBytes, record.definition.memory_bytes());
-        self.0.insert(record.name.clone(), StoredCalendar { record: Arc::new(record), compiled: Arc::new(compiled) });
+        self.0.insert(record.name.clone(), StoredCalendar { record: Arc::new(record), compiled });
     }
 
     fn unlink(&mut self, quotas: &mut UserQuotas, name: &str) {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::schedule::Schedule;
+use super::calendars::Calendars;
 use super::clock::Clock;
 use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
@@ -228,6 +229,7 @@ pub(crate) struct ScheduleHandler<'a, S> {
     pub store: &'a mut S,
     pub clock: &'a Clock,
     pub zones: &'a Arc<TimeZoneDatabase>,
+    pub calendars: &'a Calendars,
     pub schedules: &'a mut Schedules,
     pub timers: &'a mut Timers,
     pub quotas: &'a mut UserQuotas,
@@ -237,7 +239,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
     /// Creates a schedule or replaces its definition, and then computes its next due time. Returns the first due time
     /// that the replacement skips, which the caller must report.
     pub fn put(&mut self, id: u64, command: DeclareSchedule) -> Option<u64> {
-        let DeclareSchedule { schedule: name, definition, owner, owner_id, .. } = command;
+        let DeclareSchedule { schedule: name, definition, owner, owner_id, version, .. } = command;
         let now_ms = self.clock.now_ms();
         let mut after_ms = now_ms;
         let mut skipped_ms = None;
@@ -250,6 +252,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
                     after_ms = before.hold_next(now_ms);
                 } else {
                     skipped_ms = before.hold_all(&definition, now_ms);
+                    before.row.settled = None;
                 }
                 if !definition.continues_count_of(&before.row.definition) {
                     before.row.counted = 0;
@@ -263,10 +266,10 @@ impl<S: Store> ScheduleHandler<'_, S> {
                 ScheduleRecord { definition, owner, owner_id, misfires: 0, suspension: None, ..before.row }
             }
             None => {
-                ScheduleRecord { name, definition, owner, owner_id, created_at_ms: now_ms, ..ScheduleRecord::default() }
+                ScheduleRecord { name, definition, owner, owner_id, version, created_at_ms: now_ms, ..ScheduleRecord::default() }
             }
         };
-        self.schedules.link(self.quotas, Schedule::new(id, row, Arc::clone(self.zones)));
+        self.schedules.link(self.quotas, Schedule::new(id, row, Arc::clone(self.zones), self.calendars));
         self.plan(id, after_ms);
         skipped_ms
     }
@@ -342,7 +345,7 @@ impl<S: Store> ScheduleHandler<'_, S> {
     pub fn switch_zones(&mut self, id: u64) -> Option<MovedSchedule> {
         self.replan(id);
         let schedule = self.schedules.modify(id);
-        let from_ms = schedule.switch_zones(self.zones, self.clock.now_ms())?;
+        let from_ms = schedule.switch_zones(self.zones, self.calendars, self.clock.now_ms())?;
         let before_ms = schedule.row.next_due_ms;
         let after_ms = schedule.next_after(from_ms).unwrap_or(0);
         if after_ms == before_ms {
@@ -350,6 +353,30 @@ impl<S: Store> ScheduleHandler<'_, S> {
         }
         self.plan(id, from_ms);
         Some(MovedSchedule { schedule: self.schedules[id].row.name.clone(), before_ms, after_ms })
+    }
+
+    /// Switches a schedule to the current form of its calendar. Returns the first due time that this skips, which the
+    /// caller must report.
+    pub fn switch_calendar(&mut self, id: u64) -> Option<u64> {
+        let calendars = self.calendars;
+        let schedule = &self.schedules[id];
+        let compiled = calendars.find(&schedule.row.definition.calendar).filter(|compiled| !schedule.uses(compiled))?;
+        self.replan(id);
+
+        let schedule = self.schedules.modify(id);
+        let planned_ms = schedule.row.next_due_ms;
+        let held_count = schedule.row.held.len();
+        let settled = schedule.row.settled;
+        let continuation = schedule.switch_calendar(compiled, self.clock.now_ms())?;
+
+        // An unaffected schedule keeps its timer, its backoff and its place among the pending ones.
+        let next_ms = if schedule.row.paused { None } else { schedule.next_after(continuation.after_ms) };
+        if next_ms.unwrap_or(0) != planned_ms || schedule.row.held.len() != held_count {
+            self.plan(id, continuation.after_ms);
+        } else if schedule.row.settled != settled {
+            schedule.write(self.store);
+        }
+        continuation.skipped_ms
     }
 
     /// Sets a schedule's timer to `at_ms`, or cancels the timer if `at_ms` is 0. Also clears the schedule's pending

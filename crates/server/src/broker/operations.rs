@@ -91,7 +91,10 @@ operations! {
         TriggerScheduleRequest => schedules.trigger_schedule, Change, |it| vec![Write(&it.schedule)];
         DescribeScheduleRequest => schedules.describe_schedule, Content, |it| vec![List(&it.schedule)];
         ListSchedulesRequest => schedules.list_schedules, Content, |_| vec![Admitted];
-        PreviewScheduleRequest => schedules.preview_schedule, Status, |_| vec![User];
+        PreviewScheduleRequest => schedules.preview_schedule, Status, |request| {
+            let has_calendar = request.definition.as_ref().is_some_and(|definition| !definition.calendar.is_empty());
+            vec![if has_calendar { Admitted } else { User }]
+        };
         // Calendars. Anyone can use one, and so learn its hours, but a change moves other people's work.
         DeclareCalendarRequest => calendars.declare_calendar, Change, |it| vec![Configure(&it.calendar)];
         DeleteCalendarRequest => calendars.delete_calendar, Change, |it| vec![Configure(&it.calendar)];

@@ -78,6 +78,10 @@ fn fire_and_charge(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> 
 fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
     let now_ms = step.clock.now_ms();
     let schedule = step.schedules.activate(step.clock, id);
+    if schedule.is_dormant(now_ms) {
+        step.schedule_handler().plan(id, now_ms);
+        return Ok(());
+    }
     if schedule.is_finished() {
         if !schedule.row().paused {
             step.schedule_handler().remove(id);

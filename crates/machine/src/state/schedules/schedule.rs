@@ -1,14 +1,17 @@
 //! The state of a single schedule, including its next due time, missed firings and history.
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
+use crate::calendar::Calendar;
 use crate::command::ScheduleDefinition;
 use crate::limits::{
     FIRING_RETRY_MS_MAX, FIRING_RETRY_MS_MIN, FIRING_RETRY_MS_PER_SCHEDULE, FIRINGS_HELD_MAX, FIRINGS_MAX,
     SCHEDULE_KEPT_MS, TARGETS_MAX,
 };
 use crate::record::{FiringProblem, FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
-use crate::recurrence::{Timetable, jitter, next_due, parse_timetable};
+use crate::recurrence::{ScheduleCalendar, Timetable, has_skippable_occurrence, jitter, next_due, parse_timetable};
+use crate::state::calendars::Calendars;
 use crate::state::clock::Clock;
 use crate::store::{Store, Table, WriteExt, key};
 use crate::time_zones::TimeZoneDatabase;
@@ -17,20 +20,32 @@ use crate::time_zones::TimeZoneDatabase;
 /// grow a schedule's record without bound.
 const RUN_MESSAGES_MAX: usize = 2 * TARGETS_MAX;
 
+/// The point from which a schedule continues under a changed calendar.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Continuation {
+    /// The exclusive lower bound on the next due time.
+    pub after_ms: u64,
+    /// The first due time that the change skips.
+    pub skipped_ms: Option<u64>,
+}
+
 /// A schedule, which publishes a message at recurring times.
 #[derive(Debug)]
 pub(crate) struct Schedule {
     pub id: u64,
     pub(super) row: ScheduleRecord,
     zones: Arc<TimeZoneDatabase>,
+    /// The calendar that the definition names.
+    calendar: Option<Arc<Calendar>>,
     /// The schedule's recurrence rule. It is parsed lazily, because parsing takes about 100 µs and there may be many
     /// schedules.
     timetable: OnceLock<Option<Timetable>>,
 }
 
 impl Schedule {
-    pub(in crate::state) fn new(id: u64, row: ScheduleRecord, zones: Arc<TimeZoneDatabase>) -> Schedule {
-        Schedule { id, row, zones, timetable: OnceLock::new() }
+    pub(in crate::state) fn new(id: u64, row: ScheduleRecord, zones: Arc<TimeZoneDatabase>, calendars: &Calendars) -> Schedule {
+        let calendar = calendars.find(&row.definition.calendar).cloned();
+        Schedule { id, row, zones, calendar, timetable: OnceLock::new() }
     }
 
     pub fn row(&self) -> &ScheduleRecord {
@@ -39,6 +54,13 @@ impl Schedule {
 
     pub fn write(&self, store: &mut impl Store) {
         store.put_record(Table::Schedules, &key::id(self.id), &self.row);
+    }
+
+    /// Stores the version of the latest declaration, and its digest if the schedule has been edited since.
+    pub fn set_declaration(&mut self, store: &mut impl Store, version: u32, declared_digest: Option<u64>) {
+        self.row.version = version;
+        self.row.declared_digest = declared_digest;
+        self.write(store);
     }
 
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
@@ -96,7 +118,28 @@ impl Schedule {
 
     fn timetable(&self) -> Option<&Timetable> {
         // The recurrence was validated when the schedule was declared.
-        self.timetable.get_or_init(|| parse_timetable(&self.row.definition, &self.zones).ok()).as_ref()
+        self.timetable.get_or_init(|| parse_timetable(&self.row.definition, &self.zones, self.calendar()).ok()).as_ref()
+    }
+
+    pub fn calendar(&self) -> Option<ScheduleCalendar> {
+        let compiled = Arc::clone(self.calendar.as_ref()?);
+        Some(ScheduleCalendar { compiled, settled: self.row.settled })
+    }
+
+    /// Estimates the time within a range at which the calendar lets the schedule be due. Without one, that is all of it.
+    pub fn active_ms(&self, range_ms: Range<u64>) -> u64 {
+        self.timetable().map_or(0, |timetable| timetable.active_ms(range_ms))
+    }
+
+    /// Returns whether the schedule has no due time only because its calendar skips all of its occurrences. It is then
+    /// kept, because a change of the calendar can revive it.
+    pub fn is_dormant(&self, now_ms: u64) -> bool {
+        let has_occurrence = |timetable| has_skippable_occurrence(&self.row.definition, timetable, now_ms);
+        self.calendar.is_some()
+            && self.is_finished()
+            && !self.row.paused
+            && !self.has_reached_limit()
+            && self.timetable().is_some_and(has_occurrence)
     }
 
     pub fn time_zone(&self) -> Option<&str> {
@@ -236,13 +279,19 @@ impl Schedule {
         history.drain(..excess);
     }
 
-    /// Switches to another time zone database. Returns the time from which to recompute the next due time, or `None` if
-    /// the next due time is unaffected.
-    pub(super) fn switch_zones(&mut self, zones: &Arc<TimeZoneDatabase>, now_ms: u64) -> Option<u64> {
-        let before = std::mem::replace(&mut self.zones, Arc::clone(zones));
-        if zones.has_same_rules(&before, self.time_zone()?) {
+    /// Switches to another time zone database, and to the calendar that was compiled with it. Returns the time from
+    /// which to recompute the next due time, or `None` if the next due time is unaffected.
+    pub(super) fn switch_zones(&mut self, zones: &Arc<TimeZoneDatabase>, calendars: &Calendars, now_ms: u64) -> Option<u64> {
+        let calendar = calendars.find(&self.row.definition.calendar);
+        let has_same_rules = self.time_zone().is_none_or(|name| zones.has_same_rules(&self.zones, name));
+        if has_same_rules && calendar.is_none_or(|calendar| self.uses(calendar)) {
+            self.zones = Arc::clone(zones);
             return None;
         }
+
+        let before = self.timetable().cloned();
+        self.zones = Arc::clone(zones);
+        self.calendar = calendar.cloned();
         self.timetable = OnceLock::new();
         match self.row.next_due_ms {
             _ if self.row.paused => None,
@@ -250,8 +299,90 @@ impl Schedule {
             // Keep the current due time, because it has already passed. The schedule will fire after its jitter delay
             // or at the next timer tick.
             due_ms if due_ms <= now_ms => None,
-            due_ms => Some(self.timetable()?.resumes_after(&self.row.definition.recurrence, &before, due_ms, now_ms)),
+            due_ms => Some(self.timetable()?.resumes_after(&before?, due_ms, now_ms)),
         }
+    }
+
+    /// Returns whether the schedule already follows this form of its calendar.
+    pub(super) fn uses(&self, calendar: &Arc<Calendar>) -> bool {
+        self.calendar.as_ref().is_some_and(|own| Arc::ptr_eq(own, calendar))
+    }
+
+    /// Switches to a changed calendar, so that an occurrence that it moves across the present fires exactly once. The
+    /// caller must continue from the returned time.
+    pub(super) fn switch_calendar(&mut self, compiled: &Arc<Calendar>, now_ms: u64) -> Option<Continuation> {
+        let old = self.timetable()?.clone();
+        let new = old.with_calendar(ScheduleCalendar { compiled: Arc::clone(compiled), settled: self.row.settled });
+        let mut continuation = self.continuation(&old, &new, now_ms);
+
+        if self.has_lost_last_due_time(&new) {
+            self.row.settled = old.settled_at(continuation.after_ms);
+        }
+        let new = new.with_calendar(ScheduleCalendar { compiled: Arc::clone(compiled), settled: self.row.settled });
+        if !self.row.paused && self.row.suspension.is_none() {
+            let skipped_ms = self.hold_moved(&old, &new, continuation.after_ms, now_ms);
+            continuation.skipped_ms = continuation.skipped_ms.or(skipped_ms);
+        }
+
+        self.calendar = Some(Arc::clone(compiled));
+        self.timetable = OnceLock::from(Some(new));
+        Some(continuation)
+    }
+
+    /// Returns the time after which `new` takes over from `old`. Saves the due firings if the two disagree about them.
+    fn continuation(&mut self, old: &Timetable, new: &Timetable, now_ms: u64) -> Continuation {
+        let definition = self.row.definition.clone();
+        let due_ms = self.row.next_due_ms;
+        let after = |after_ms| Continuation { after_ms, skipped_ms: None };
+        if due_ms == 0 {
+            return after(now_ms);
+        }
+        if due_ms > now_ms {
+            // If the clock was set back, the due times before the planned one have fired.
+            let is_ahead = next_due(&definition, old, now_ms).is_some_and(|next_ms| next_ms < due_ms);
+            return after(if is_ahead { due_ms - 1 } else { now_ms });
+        }
+
+        let overdue = |timetable: &Timetable| -> Vec<u64> {
+            let next = |after_ms: &u64| next_due(&definition, timetable, *after_ms);
+            let due_times = std::iter::successors(next(&(due_ms - 1)), next);
+            due_times.take_while(|next_ms| *next_ms <= now_ms).take(FIRINGS_HELD_MAX + 1).collect()
+        };
+        if overdue(old) == overdue(new) {
+            return after(due_ms - 1);
+        }
+        Continuation { after_ms: now_ms, skipped_ms: self.hold_all(&definition, now_ms) }
+    }
+
+    /// Returns whether the latest firing is at a time at which `new` is not due, so that it may have moved its
+    /// occurrence into the future.
+    fn has_lost_last_due_time(&self, new: &Timetable) -> bool {
+        let held = self.row.held.iter().map(|held| held.due_ms);
+        let last_ms = self.row.history.iter().map(|firing| firing.due_ms).chain(held).max();
+        // Manual triggers, whose due time is 0, may have displaced the regular firings.
+        last_ms.is_some_and(|last_ms| !self.is_due_at(new, last_ms))
+    }
+
+    /// Saves the firings that `new` moves from after `after_ms` into the past, so that they run now. Omits those that
+    /// merge with another firing under either timetable. Returns the first due time that exceeds the limit.
+    fn hold_moved(&mut self, old: &Timetable, new: &Timetable, after_ms: u64, now_ms: u64) -> Option<u64> {
+        for (old_ms, due_ms) in old.moved_into_the_past(new, after_ms) {
+            let has_left = self.is_due_at(old, old_ms) && !self.is_due_at(new, old_ms);
+            let has_arrived = self.is_due_at(new, due_ms) && !self.is_due_at(old, due_ms);
+            if !has_left || !has_arrived || self.row.held.iter().any(|held| held.due_ms == due_ms) {
+                continue;
+            }
+
+            if self.row.held.len() >= FIRINGS_HELD_MAX {
+                return Some(due_ms);
+            }
+            self.row.held.push(HeldFiringRecord { due_ms, at_ms: now_ms });
+        }
+        None
+    }
+
+    fn is_due_at(&self, timetable: &Timetable, at_ms: u64) -> bool {
+        at_ms > 0 && next_due(&self.row.definition, timetable, at_ms - 1) == Some(at_ms)
     }
 
     /// Returns the next due time, or 0 if there is none. The result is correct even if the clock was set back and this

@@ -44,7 +44,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::ExchangeDiffers { exchange, field } => {
             new(Reason::ExchangeConflict).with("exchange", exchange).with("field", field)
         }
-        Refusal::ScheduleDiffers { schedule } => new(Reason::ScheduleConflict).with("schedule", schedule),
+        Refusal::ScheduleDiffers { schedule, version } => new(Reason::ScheduleConflict).with("schedule", schedule).with("version", version),
         Refusal::NamespaceDiffers { namespace, field } => {
             new(Reason::NamespaceConflict).with("namespace", namespace).with("field", field)
         }
@@ -64,6 +64,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::TimeOutOfRange { .. }
         | Refusal::BadTimeZones { .. }
         | Refusal::InvalidWeight { .. }
+        | Refusal::ScheduleNeverOpen { .. }
         | Refusal::BadRecurrence { .. } => new(Reason::InvalidRequest),
         Refusal::QueueFull { queue } => new(Reason::QueueFull).with("queue", queue),
         Refusal::TooManyQueues { .. }

@@ -8,7 +8,7 @@ use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
     Command, ControlSchedule, DeleteSchedule, Filter, Growth, Inspector, Pattern, Refusal, Reply, ScheduleControl,
-    ScheduleDefinition, ScheduleView, TimeZoneDatabase, describe_schedule,
+    ScheduleCalendar, ScheduleDefinition, ScheduleView, TimeZoneDatabase, describe_schedule,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
@@ -78,9 +78,20 @@ impl SchedulesHandler {
         let wants_pause = command.paused;
         let was_suspended = self.is_suspended(schedule.clone()).await?;
         let command = call.own(Command::DeclareSchedule(Box::new(command)));
-        let Reply::ScheduleDeclared { created } = self.executor.propose(command).await? else {
-            return Err(RequestError::UnexpectedReply);
-        };
+        let reply = self.executor.propose(command).await?;
+        let created = reply == Reply::ScheduleDeclared { created: true };
+        let updated = reply == Reply::ScheduleUpdated;
+        let superseded = matches!(reply, Reply::ScheduleSuperseded { .. });
+        match reply {
+            Reply::ScheduleDeclared { .. } | Reply::ScheduleUpdated => {}
+            Reply::ScheduleSuperseded { version } => {
+                warnings.push(format!("the schedule has the higher version {version}, so this declaration changed nothing"));
+            }
+            Reply::ScheduleEditKept => {
+                warnings.push("the schedule keeps a later edit; to overwrite it, declare a higher version".into());
+            }
+            _ => return Err(RequestError::UnexpectedReply),
+        }
         let stored = self.executor.read_permit(Consistency::Stale).await?.read(move |machine, _| {
             let view = machine.schedule(&schedule, 0)?;
             Some((Inspector::new(machine).declared_schedule(&view), view))
@@ -94,7 +105,7 @@ impl SchedulesHandler {
                 warnings.push(format!("this declaration took over the suspended schedule, which {state}"));
             }
             if wants_pause && !view.paused {
-                warnings.push("the schedule already exists and is running; to pause it, also set `replace`".into());
+                warnings.push("the schedule already exists and is running; to pause it, declare a higher version".into());
             }
             next_due_ms = self.next_due_of(&view, Arc::clone(&zones), DECLARED_NEXT_MAX).await?;
             definition = view.definition;
@@ -105,8 +116,8 @@ impl SchedulesHandler {
             description: describe_schedule(&definition),
             expression: expression_of(&definition),
             next_due: with_utc_offsets(&zones, &definition, &next_due_ms),
-            updated: false,
-            superseded: false,
+            updated,
+            superseded,
         })
     }
 
@@ -238,14 +249,15 @@ impl SchedulesHandler {
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     pub async fn preview_schedule(
         &self,
-        _: &CallContext,
+        call: &CallContext,
         request: v1::PreviewScheduleRequest,
     ) -> Result<v1::PreviewScheduleResponse, RequestError> {
         let now_ms = self.clock.now_ms();
         let zones = self.tzdb.time_zones().await?;
         let warnings = validate::cron_warnings(request.definition.as_ref(), &zones, now_ms);
         let (definition, next_max) = validate::preview(request, &zones, now_ms)?;
-        let next_due_ms = self.due_after(definition.clone(), Arc::clone(&zones), now_ms, next_max).await?;
+        let calendar = self.calendar_of(call.consistency(), &definition).await?;
+        let next_due_ms = self.due_after(definition.clone(), Arc::clone(&zones), calendar, now_ms, next_max).await?;
         Ok(v1::PreviewScheduleResponse {
             next_due: with_utc_offsets(&zones, &definition, &next_due_ms),
             next_due_ms,
@@ -253,6 +265,21 @@ impl SchedulesHandler {
             description: describe_schedule(&definition),
             warnings,
         })
+    }
+
+    async fn calendar_of(
+        &self,
+        consistency: Consistency,
+        definition: &ScheduleDefinition,
+    ) -> Result<Option<ScheduleCalendar>, RequestError> {
+        if definition.calendar.is_empty() {
+            return Ok(None);
+        }
+
+        let name = definition.calendar.clone();
+        let stored = self.executor.group().read(consistency, move |machine| machine.calendar(&name).cloned()).await?;
+        let stored = stored.ok_or_else(|| Refusal::CalendarNotFound { calendar: definition.calendar.clone() })?;
+        Ok(Some(stored.compiled.into()))
     }
 
     async fn schedule_view(
@@ -293,7 +320,9 @@ impl SchedulesHandler {
             return Ok(due_ms);
         }
         due_ms.push(signed(view.next_due_ms));
-        due_ms.extend(self.due_after(view.definition.clone(), zones, view.next_due_ms, next_max - due_ms.len()).await?);
+        let limit = next_max - due_ms.len();
+        let later = self.due_after(view.definition.clone(), zones, view.calendar.clone(), view.next_due_ms, limit);
+        due_ms.extend(later.await?);
         Ok(due_ms)
     }
 
@@ -303,6 +332,7 @@ impl SchedulesHandler {
         &self,
         definition: ScheduleDefinition,
         zones: Arc<TimeZoneDatabase>,
+        calendar: Option<ScheduleCalendar>,
         after_ms: u64,
         limit: usize,
     ) -> Result<Vec<i64>, RequestError> {
@@ -310,7 +340,7 @@ impl SchedulesHandler {
         let due = dwell_consensus::runtime::blocking::offload(move || {
             // Move the read permit into the closure, because the computation continues even if the call is cancelled.
             let _turn = turn;
-            dwell_machine::preview(&definition, &zones, after_ms, limit)
+            dwell_machine::preview(&definition, &zones, calendar, after_ms, limit)
         });
         let due = due.await.map_err(|_| RequestError::UnexpectedReply)??;
         Ok(due.into_iter().map(signed).collect())

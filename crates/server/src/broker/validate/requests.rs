@@ -209,7 +209,7 @@ fn as_declare_schedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_preview(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let (definition, next_max) =
         preview(decode::<v1::PreviewScheduleRequest>(bytes)?, &TimeZoneDatabase::original(), NOW_MS)?;
-    let due = dwell_machine::preview(&definition, &TimeZoneDatabase::original(), NOW_MS, next_max.min(20)).unwrap();
+    let due = dwell_machine::preview(&definition, &TimeZoneDatabase::original(), None, NOW_MS, next_max.min(20)).unwrap();
     assert!(due.is_sorted());
     Ok(None)
 }
@@ -449,7 +449,6 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         let declared = v1::DeclareScheduleRequest {
             schedule,
             definition,
-            replace: true,
             if_revision: Some(1),
             paused: true,
             version: 1,

@@ -45,7 +45,7 @@ pub fn declare_schedule(
     Ok(machine::DeclareSchedule {
         schedule: request.schedule,
         definition,
-        replace: request.replace,
+        version: request.version,
         paused: request.paused,
         if_revision: request.if_revision,
         ..Default::default()
@@ -186,7 +186,7 @@ fn check_recurrence(
     zones: &machine::TimeZoneDatabase,
     now_ms: u64,
 ) -> Checked<()> {
-    match machine::preview(definition, zones, now_ms, 1) {
+    match machine::preview(definition, zones, None, now_ms, 1) {
         Ok(_) => Ok(()),
         Err(refusal) => Err(Invalid { field: field.to_owned(), problem: format!("is invalid: {refusal}") }),
     }

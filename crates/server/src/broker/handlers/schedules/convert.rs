@@ -24,7 +24,7 @@ pub(super) fn schedule_to_proto(view: ScheduleView, warnings: Vec<String>, may_b
         created_at_ms: signed(view.created_at_ms),
         warnings,
         owner: view.owner,
-        version: 0,
+        version: view.version,
     }
 }
 
