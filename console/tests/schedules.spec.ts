@@ -69,7 +69,7 @@ test("an edit does not overwrite a change that was made while the dialog was ope
   await broker.createSchedule("sync", { every: "1h", message });
   await page.goto("/schedules/sync");
   await ui.button("Edit").click();
-  await broker.call("PUT", "/schedules/sync?replace=true", { every: "2h", message });
+  await broker.call("PUT", "/schedules/sync?version=1", { every: "2h", message });
   await expect(ui.value("Recurrence")).toHaveText("Every 2h");
   await ui.fill({ "Fixed interval": "3h" });
   await ui.submit();

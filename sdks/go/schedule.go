@@ -35,14 +35,34 @@ type ScheduleDefinition struct {
 	Jitter time.Duration
 	// SkipOverlap skips a due time if the previous message is still in the queue.
 	SkipOverlap bool
-	// Replace allows Declare to change an existing schedule.
-	Replace bool
-	// Paused creates the schedule paused. With Replace, it also pauses an existing one. Declare never resumes a schedule.
+	// Calendar names a calendar that skips or moves due times, in its own time zone.
+	Calendar string
+	// WhenClosed is the policy for a due time at which Calendar is closed. Defaults to [WhenClosedSkip].
+	WhenClosed WhenClosed
+
+	// Version is the version of this definition. Raise it whenever the definition changes.
+	Version uint32
+	// Paused pauses a schedule that Declare creates or updates. Declare never resumes a schedule.
 	Paused bool
 }
 
-// Declare creates the schedule unless it exists. It returns [ErrAlreadyExists] if the schedule has a different
-// definition and Replace is not set, and logs a warning if the message cannot be routed.
+// WhenClosed is the policy for a due time at which a schedule's calendar is closed.
+type WhenClosed int32
+
+const (
+	// WhenClosedSkip skips a due time outside the calendar's hours.
+	WhenClosedSkip = WhenClosed(pb.WhenClosed_WHEN_CLOSED_SKIP)
+	// WhenClosedSkipDay skips a due time whose date is not a working day.
+	WhenClosedSkipDay = WhenClosed(pb.WhenClosed_WHEN_CLOSED_SKIP_DAY)
+	// WhenClosedNextDay moves such a due time to the same time on the next working day.
+	WhenClosedNextDay = WhenClosed(pb.WhenClosed_WHEN_CLOSED_NEXT_DAY)
+	// WhenClosedPreviousDay moves such a due time to the same time on the previous working day.
+	WhenClosedPreviousDay = WhenClosed(pb.WhenClosed_WHEN_CLOSED_PREVIOUS_DAY)
+)
+
+// Declare creates the schedule, or updates it if Version is higher than the schedule's. A lower version changes nothing.
+// It returns [ErrAlreadyExists] if the schedule has the same version and a different definition, and logs a warning if
+// the message cannot be routed.
 func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 	definition := &pb.ScheduleDefinition{Message: newPublishMessage(d.Queue, d.Body, d.Options), JitterMs: millis(d.Jitter)}
 	switch {
@@ -56,11 +76,13 @@ func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 		definition.Recurrence = &pb.ScheduleDefinition_Interval{Interval: &pb.Interval{EveryMs: millis(d.Every)}}
 	}
 	definition.StartAtMs, definition.EndAtMs = optionalMillis(d.StartAt), optionalMillis(d.EndAt)
+	definition.Calendar = d.Calendar
+	definition.WhenClosed = pb.WhenClosed(d.WhenClosed)
 	if d.SkipOverlap {
 		definition.Overlap = pb.Overlap_OVERLAP_SKIP
 	}
 	response, err := pb.NewSchedulesClient(s.client.caller(creates)).DeclareSchedule(ctx,
-		&pb.DeclareScheduleRequest{Schedule: s.name, Definition: definition, Replace: d.Replace, Paused: d.Paused})
+		&pb.DeclareScheduleRequest{Schedule: s.name, Definition: definition, Version: d.Version, Paused: d.Paused})
 	s.client.warn(ctx, "schedule", s.name, response.GetWarnings())
 	return err
 }

@@ -107,7 +107,7 @@ def test_other_names_in_a_body_are_denied(user, name):
         ("POST", "/exchanges/mine/bindings", {"queue": name}),
         ("POST", "/queues/mine/bulk/move", {"all": True, "to_queue": name}),
         ("PATCH", "/queues/mine", {"dead_letter": {"routing_key": name}}),
-        ("PUT", "/schedules/mine?replace=true", {"every": "1h", "message": {"queue": name}}),
+        ("PUT", "/schedules/mine?version=1", {"every": "1h", "message": {"queue": name}}),
         ("PUT", f"/namespaces/{name}"),
         ("DELETE", f"/namespaces/{name}"),
     ]:

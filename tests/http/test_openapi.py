@@ -61,7 +61,7 @@ BODIES = {
 }
 # The node has no identity provider, so it refuses these. The console's tests run them against one.
 SINGLE_SIGN_ON = {"start_sso", "finish_sso"}
-QUERIES = {"get_history": {"id": NAME}, "get_job_history": {"id": NAME}, "declare_schedule": {"replace": "true"}}
+QUERIES = {"get_history": {"id": NAME}, "get_job_history": {"id": NAME}, "declare_schedule": {"version": "1"}}
 
 
 @pytest.fixture(scope="module")

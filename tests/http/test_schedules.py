@@ -52,7 +52,7 @@ def test_changing_a_definition_requires_replace(api, queue, path):
     api.put(path, {"dates": [JULY], "message": {"queue": queue}})
     changed = {"every": "100ms", "firings_max": 1, "message": {"queue": queue, "json": [1]}}
     api.fails(409, "already_exists", "PUT", path, changed)
-    api.put(path, changed, replace="true", status=200)
+    api.put(path, changed, version=1, status=200)
     assert [message["body"] for message in api.receive(queue, wait="50s")] == ["[1]"]
 
 

@@ -167,7 +167,7 @@ fn schedule(name: &str, exchange: &str, key: &str, pattern: Pattern) -> Command 
     let definition =
         ScheduleDefinition { recurrence, misfire_after_ms: HOUR_MS, misfires_max: 1, message, ..Default::default() };
     let schedule = name.into();
-    Command::DeclareSchedule(Box::new(DeclareSchedule { schedule, definition, replace: false, ..Default::default() }))
+    Command::DeclareSchedule(Box::new(DeclareSchedule { schedule, definition, ..Default::default() }))
 }
 
 fn firings(node: &Node, queue: &str, horizon_ms: u64) -> (u64, bool) {
@@ -423,7 +423,7 @@ fn a_time_correction_proceeds_in_bounded_steps() {
             ..ScheduleDefinition::default()
         };
         let declare =
-            DeclareSchedule { schedule: number.to_string(), definition, replace: false, ..Default::default() };
+            DeclareSchedule { schedule: number.to_string(), definition, ..Default::default() };
         node.apply(START_MS + 2 * HOUR_MS, Command::DeclareSchedule(Box::new(declare)));
     }
 
@@ -473,7 +473,7 @@ fn a_tzdb_update_writes_only_the_schedules_that_move() {
             ..ScheduleDefinition::default()
         };
         let declare =
-            DeclareSchedule { schedule: format!("s{number}"), definition, replace: false, ..Default::default() };
+            DeclareSchedule { schedule: format!("s{number}"), definition, ..Default::default() };
         node.apply(START_MS, Command::DeclareSchedule(Box::new(declare)));
     }
     let before = node.store.clone();

@@ -1,5 +1,9 @@
 //! Tests the retries, the firing limit and the overlap policy of schedules, and the effects of redeclaring a schedule.
 
+mod calendars;
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use dwell_machine::FiringOutcome::{Overlapped, Rejected, Skipped, Stored, Unroutable};
 use dwell_machine::limits::SCHEDULE_KEPT_MS;
 use dwell_machine::*;
@@ -79,11 +83,18 @@ impl Node {
     }
 }
 
+/// Returns a declaration with a higher version than any earlier one.
 fn declare(definition: &ScheduleDefinition) -> Command {
+    static NEXT_VERSION: AtomicU32 = AtomicU32::new(1);
+
+    versioned(definition, NEXT_VERSION.fetch_add(1, Ordering::Relaxed))
+}
+
+fn versioned(definition: &ScheduleDefinition, version: u32) -> Command {
     Command::DeclareSchedule(Box::new(DeclareSchedule {
         schedule: "s".into(),
         definition: definition.clone(),
-        replace: true,
+        version,
         ..Default::default()
     }))
 }
@@ -243,17 +254,39 @@ fn a_failed_firing_is_final_if_other_queues_may_have_stored_it() {
 }
 
 #[test]
+fn only_a_higher_version_or_an_edit_changes_a_schedule() {
+    let mut node = Node::new(&every(1000));
+    let version = node.view().version;
+    let mut run = |command| {
+        let reply = Machine::open(&node.store).unwrap().apply(&mut node.store, START_MS, vec![command]).unwrap();
+        let stored = Machine::open(&node.store).unwrap().schedule("s", 0).unwrap();
+        (reply.replies[0].clone(), stored.definition)
+    };
+    let differs = Reply::Refused(Refusal::ScheduleDiffers { schedule: "s".into(), version });
+    assert_eq!(run(versioned(&every(1000), version)), (Reply::ScheduleDeclared { created: false }, every(1000)));
+    assert_eq!(run(versioned(&every(2000), version - 1)), (Reply::ScheduleSuperseded { version }, every(1000)));
+    assert_eq!(run(versioned(&every(2000), version)), (differs.clone(), every(1000)));
+
+    let if_revision = Some(every(1000).revision());
+    let edit = DeclareSchedule { schedule: "s".into(), definition: every(3000), if_revision, ..Default::default() };
+    assert_eq!(run(Command::DeclareSchedule(Box::new(edit))), (Reply::ScheduleUpdated, every(3000)));
+    assert_eq!(run(versioned(&every(1000), version)), (Reply::ScheduleEditKept, every(3000)));
+    assert_eq!(run(versioned(&every(2000), version)), (differs, every(3000)));
+    assert_eq!(run(versioned(&every(2000), version + 1)), (Reply::ScheduleUpdated, every(2000)));
+}
+
+#[test]
 fn a_conditional_update_can_be_retried_but_does_not_overwrite_another() {
     let update = |schedule: &str, every_ms| {
         let Command::DeclareSchedule(declare) = declare(&every(every_ms)) else { panic!("wrong command") };
         let if_revision = Some(every(1000).revision());
-        Command::DeclareSchedule(Box::new(DeclareSchedule { schedule: schedule.into(), if_revision, ..*declare }))
+        Command::DeclareSchedule(Box::new(DeclareSchedule { schedule: schedule.into(), version: 0, if_revision, ..*declare }))
     };
     let mut node = Node::new(&every(1000));
     let commands = vec![update("s", 2000), update("s", 2000), update("s", 3000), update("deleted", 2000)];
     let expected = [
-        Reply::ScheduleDeclared { created: false },
-        Reply::ScheduleDeclared { created: false },
+        Reply::ScheduleUpdated,
+        Reply::ScheduleUpdated,
         Reply::Refused(Refusal::ScheduleChanged { schedule: "s".into() }),
         Reply::Refused(Refusal::ScheduleNotFound { schedule: "deleted".into() }),
     ];
@@ -266,7 +299,7 @@ fn an_unchanged_declaration_does_not_restart_the_count() {
     let mut node = Node::new(&limited(3));
     for by_ms in [1000, 1000, 1000, 1000, 2 * SCHEDULE_KEPT_MS, 1000] {
         node.advance(by_ms);
-        assert_eq!(node.apply(declare(&limited(3))), Reply::ScheduleDeclared { created: false });
+        assert_eq!(node.apply(declare(&limited(3))), Reply::ScheduleUpdated);
     }
     node.control(ScheduleControl::Pause);
     node.control(ScheduleControl::Resume);
@@ -315,7 +348,7 @@ fn a_schedule_fires_only_between_its_start_and_end() {
 fn the_firing_limit_bounds_catching_up_and_predictions() {
     let mut node = Node::new(&limited(2));
     assert_eq!(node.view().upcoming, [START_MS + 1000, START_MS + 2000]);
-    assert_eq!(preview(&limited(2), &TimeZoneDatabase::original(), START_MS, 10).unwrap(), node.view().upcoming);
+    assert_eq!(preview(&limited(2), &TimeZoneDatabase::original(), None, START_MS, 10).unwrap(), node.view().upcoming);
     assert_eq!(node.machine.forecast(&node.store, "q", START_MS, &[10_000]).unwrap().unwrap().due[0].firings, 2);
     assert_eq!(node.advance(10_000), [Stored, Stored]);
 }
@@ -484,21 +517,21 @@ fn only_hours_that_the_time_zone_skips_or_repeats_meet_a_transition() {
 
 #[test]
 fn a_declaration_can_pause_a_schedule_but_never_resumes_it() {
-    let paused = |every_ms, replace| {
-        let Command::DeclareSchedule(declare) = declare(&every(every_ms)) else { panic!("wrong command") };
-        Command::DeclareSchedule(Box::new(DeclareSchedule { paused: true, replace, ..*declare }))
+    let paused = |every_ms, version| {
+        let Command::DeclareSchedule(declare) = versioned(&every(every_ms), version) else { panic!("wrong command") };
+        Command::DeclareSchedule(Box::new(DeclareSchedule { paused: true, ..*declare }))
     };
     let mut node = Node::new(&every(1000));
     node.apply(Command::DeleteSchedule(DeleteSchedule { schedule: "s".into() }));
-    for command in [paused(1000, false), paused(1000, true), paused(500, true)] {
-        node.apply(command);
+    for (every_ms, version) in [(1000, 0), (1000, 2), (500, 4)] {
+        node.apply(paused(every_ms, version));
         assert_eq!(node.advance(1000), []);
-        node.apply(declare(&every(1000)));
+        node.apply(versioned(&every(1000), version + 1));
         assert_eq!(node.advance(1000), []);
 
         node.control(ScheduleControl::Resume);
-        node.apply(paused(1000, false));
-        assert_eq!(node.advance(1000), [FiringOutcome::Stored], "only `replace` changes an existing schedule");
+        node.apply(paused(1000, version + 1));
+        assert_eq!(node.advance(1000), [FiringOutcome::Stored], "only an update changes an existing schedule");
     }
 }
 

@@ -41,7 +41,7 @@ impl Node {
     fn declare(&mut self, schedule: &str, expression: &str, time_zone: &str, change: impl Fn(&mut ScheduleDefinition)) {
         let mut definition = definition(expression, time_zone);
         change(&mut definition);
-        let declare = DeclareSchedule { schedule: schedule.into(), definition, replace: false, ..Default::default() };
+        let declare = DeclareSchedule { schedule: schedule.into(), definition, ..Default::default() };
         let reply = self.apply(self.machine.now_ms(), Command::DeclareSchedule(Box::new(declare)));
         assert_eq!(reply, Reply::ScheduleDeclared { created: true });
     }

@@ -58,6 +58,14 @@ def test_crontab_due_times_match_celery(client: dwell.Client) -> None:
     }
 
 
+def test_changed_entry_gets_the_next_version(client: dwell.Client) -> None:
+    for seconds, version in ((3600, 0), (7200, 1), (7200, 1), (3600, 2)):
+        start_beat(changing={"task": "tasks.record_id", "schedule": seconds})
+        info = kept(client)["changing"]
+        assert (info.definition.interval.every_ms, info.version) == (seconds * 1000, version)
+    start_beat()
+
+
 def test_time_options_are_relative_to_firing(client: dwell.Client) -> None:
     options = {"queue": "notes", "expires": 60, "countdown": 5, "priority": 3}
     start_beat(one={"task": "tasks.add", "schedule": 3600, "args": (1, 2), "options": options})

@@ -77,13 +77,10 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
                 }
             };
             let to: String = arguments.take("to")?;
-            let replace: bool = arguments.flag("replace")?;
+            let version: u32 = arguments.find("version")?.unwrap_or(0);
             let definition = definition.message(outgoing(&to, &mut arguments)?);
             arguments.end()?;
-            match replace {
-                true => client.replace_schedule(name, definition).await?,
-                false => client.declare_schedule(name, definition).await?,
-            };
+            client.declare_schedule(name, definition.version(version)).await?;
             Value::Null
         }
         ("schedule", "trigger") => {

@@ -5,7 +5,7 @@ import dwell
 with dwell.connect() as client:
     batches = client.queue("batches").declare()
     nightly = client.schedule("nightly")
-    nightly.declare(dwell.cron("30 2 * * *", "Europe/Vienna"), batches, "backup", replace=True)
+    nightly.declare(dwell.cron("30 2 * * *", "Europe/Vienna"), batches, "backup", version=1)
     for time in nightly.next(3):
         print(f"due on {time:%A at %H:%M}")
     nightly.pause()

@@ -171,12 +171,14 @@ def test_forecast_includes_schedule_firings(client: dwell.Client, queue: dwell.Q
     assert client.schedule(queue.name).describe().next_due_at is None
 
 
-def test_redefining_schedule_requires_replace(client: dwell.Client, queue: dwell.Queue) -> None:
+def test_redefining_schedule_requires_a_higher_version(client: dwell.Client, queue: dwell.Queue) -> None:
     schedule = client.schedule(queue.name).declare(dwell.every("1h"), queue, "old")
     schedule.declare(dwell.every("60m"), queue, "old")
     with pytest.raises(dwell.AlreadyExists):
         schedule.declare(dwell.every("1h"), queue, "new")
-    schedule.declare(dwell.every("1h"), queue, "new", replace=True)
+    schedule.declare(dwell.every("1h"), queue, "new", version=1)
+    schedule.declare(dwell.every("1h"), queue, "old")
+    assert schedule.describe().version == 1
     assert schedule.trigger().outcome == "stored"
     message = queue.receive()
     assert message

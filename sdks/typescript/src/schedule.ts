@@ -8,6 +8,7 @@ import {
   Overlap,
   ScheduleDefinition,
   SchedulesService,
+  WhenClosed,
 } from "./generated/dwell/v1/schedules.js";
 import { encodeMessage, type MessageOptions } from "./publish/outgoing.js";
 import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds, toDate } from "./time.js";
@@ -36,9 +37,9 @@ export interface ScheduleOptions
   to: string;
   /** The content of each message, encoded as in `Queue.publish`. At most 64 KiB, including headers. */
   data: unknown;
-  /** Updates an existing schedule that has a different definition. */
-  replace?: boolean;
-  /** Creates the schedule paused. With `replace`, also pauses an existing one. A declaration never resumes it. */
+  /** The version of this definition, 0 by default. Raise it whenever it changes. A lower one changes nothing. */
+  version?: number;
+  /** Pauses the schedule if this call creates or updates it. A declaration never resumes it. */
   paused?: boolean;
   /** The earliest due time. */
   startAt?: Date;
@@ -54,6 +55,13 @@ export interface ScheduleOptions
   overlap?: "allow" | "skip";
   /** The number of firings after which the schedule finishes. */
   firingsMax?: number;
+  /** The calendar that skips or moves due times, in its own time zone. */
+  calendar?: string;
+  /**
+   * The policy for a due time at which `calendar` is closed. The default, `"skip"`, considers the calendar's hours. The
+   * others skip or move a due time whose date is not a working day.
+   */
+  whenClosed?: "skip" | "skip_day" | "next_day" | "previous_day";
 }
 
 export interface DeclaredSchedule {
@@ -81,9 +89,13 @@ export class Schedule {
     this.name = name;
   }
 
-  /** Creates the schedule, and logs any warnings. Without `replace`, throws `AlreadyExists` if it exists and differs. */
+  /**
+   * Creates the schedule, or updates it if `version` is higher than the schedule's, and logs any warnings. Throws
+   * `AlreadyExists` if the schedule has the same version and another definition.
+   */
   async declare(options: Recurrence & ScheduleOptions): Promise<DeclaredSchedule> {
-    const { cron, timeZone, every, to, data, replace = false, paused = false, signal, ...policies } = options;
+    const { cron, timeZone, every, to, data, version = 0, paused = false, signal, ...rest } = options;
+    const { calendar, whenClosed, ...policies } = rest;
     const { startAt, endAt, jitter = 0, misfire, misfiresMax = 0, overlap, firingsMax = 0, ...message } = policies;
     if ((cron === undefined) === (every === undefined))
       throw new InvalidArgument("set exactly one of `cron` and `every`");
@@ -99,10 +111,12 @@ export class Schedule {
       misfiresMax: integer(misfiresMax, "misfiresMax"),
       overlap: enumValue(Overlap, overlap, "overlap"),
       firingsMax: integer(firingsMax, "firingsMax"),
+      calendar: text(calendar, "calendar"),
+      whenClosed: enumValue(WhenClosed, whenClosed, "whenClosed"),
       message: encodeMessage(text(to, "to"), data, message),
     });
     const { transport } = this.#context;
-    const request = { schedule: this.name, definition, replace, paused };
+    const request = { schedule: this.name, definition, version: integer(version, "version"), paused };
     const response = await transport.invoke(SchedulesService.declareSchedule, request, "create", { signal });
     const { description, warnings, nextDue } = response;
     for (const warning of warnings) transport.config.logger.warn(`dwell: schedule \`${this.name}\`: ${warning}`);

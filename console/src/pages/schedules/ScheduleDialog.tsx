@@ -32,7 +32,7 @@ export function ScheduleDialog(props: { schedule?: ScheduleDetails }) {
 
   async function save(values: FormValues) {
     const name = schedule?.name ?? values.name ?? "";
-    const query = { replace: Boolean(schedule), if_revision: schedule?.revision, paused: values.state === "paused" };
+    const query = { if_revision: schedule?.revision, paused: values.state === "paused" };
     const params = { path: { schedule: name }, query };
     const body = { ...toTiming(original, values), message: toMessage(original, values) };
     await write(api.PUT("/api/v1/schedules/{schedule}", { params, body }));

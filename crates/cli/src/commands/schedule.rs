@@ -18,7 +18,7 @@ pub enum ScheduleCommand {
     /// Create a schedule
     ///
     /// Prints how the definition was interpreted and the next three due times. Succeeds if the schedule already exists
-    /// with the same definition.
+    /// with the same definition. To change it, pass a higher --version.
     #[command(after_long_help = CRON_HELP, visible_alias = "create")]
     Declare(Box<DeclareArguments>),
     /// List schedules
@@ -89,10 +89,10 @@ pub struct DeclareArguments {
     body: BodyArguments,
     #[command(flatten)]
     message: MessageArguments,
-    /// Replace the definition if the schedule already exists
-    #[arg(long)]
-    replace: bool,
-    /// Create the schedule paused; with --replace, also pause an existing one
+    /// Version of this declaration; a higher one than the schedule's updates it, and a lower one changes nothing
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    version: u32,
+    /// Pause the schedule if this declaration creates or updates it
     #[arg(long)]
     paused: bool,
 }
@@ -140,15 +140,13 @@ async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyho
     let message = arguments.message.message(arguments.queue.as_deref(), body);
     let definition = arguments.definition.definition(global.zone())?.message(message).paused(arguments.paused);
     let schedule = &arguments.schedule;
-    let declared = match arguments.replace {
-        true => client.replace_schedule(schedule, definition).await?,
-        false => client.declare_schedule(schedule, definition).await?,
-    };
-    let state = match (declared.created, arguments.replace) {
+    let declared = client.declare_schedule(schedule, definition.version(arguments.version)).await?;
+    let state = match (declared.created, declared.updated) {
         (true, _) if arguments.paused => "created, paused",
         (true, _) => "created",
         (false, true) if arguments.paused => "updated, paused",
         (false, true) => "updated",
+        (false, false) if declared.superseded => "unchanged, because it has a higher version",
         (false, false) => "already exists with the same definition",
     };
     render::print_declared(global.output, schedule, state, &declared, arguments.definition.time_zone())

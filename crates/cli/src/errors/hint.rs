@@ -93,8 +93,8 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
             "View its settings with `dwell exchange list`. Use the same settings, or delete the exchange first."
         }
         Reason::ScheduleConflict => {
-            "View its definition with `dwell schedule describe`. Use the same definition, change it with \
-             `dwell schedule declare --replace`, or delete the schedule first."
+            "View its definition with `dwell schedule describe`. Use the same definition, or change it with a \
+             higher `--version`."
         }
         Reason::UserExists => {
             "View the user with `dwell user list`. To make changes, use `dwell user set-password`, \

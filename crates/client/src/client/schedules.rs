@@ -184,8 +184,25 @@ impl ScheduleDefinition {
         self
     }
 
-    /// Sets whether a new schedule starts paused. [`Client::replace_schedule`] then also pauses an existing one. A
-    /// declaration never resumes a schedule.
+    /// Skips or moves the due times at which a calendar is closed, in the calendar's time zone. The calendar must exist.
+    pub fn calendar(mut self, calendar: impl Into<String>) -> ScheduleDefinition {
+        self.proto.calendar = calendar.into();
+        self
+    }
+
+    /// Sets the policy for a due time at which the [calendar](ScheduleDefinition::calendar) is closed. The default skips it.
+    pub fn when_closed(mut self, policy: v1::WhenClosed) -> ScheduleDefinition {
+        self.proto.when_closed = policy.into();
+        self
+    }
+
+    /// Sets the version of the declaration, which is 0 by default. Raise it whenever the definition changes.
+    pub fn version(mut self, version: u32) -> ScheduleDefinition {
+        self.version = version;
+        self
+    }
+
+    /// Sets whether a declaration that creates or updates the schedule also pauses it. A declaration never resumes it.
     pub fn paused(mut self, paused: bool) -> ScheduleDefinition {
         self.paused = paused;
         self
@@ -215,41 +232,24 @@ impl From<v1::ScheduleDefinition> for ScheduleDefinition {
 }
 
 impl Client {
-    /// Creates a schedule, or does nothing if it already exists with the same definition. Returns the server's
-    /// interpretation of the definition, any warnings, and the next three due times.
+    /// Creates a schedule, or updates it if the [version](ScheduleDefinition::version) is higher than the schedule's. A
+    /// lower version changes nothing. Returns the server's interpretation of the definition, any warnings, and the next
+    /// three due times.
     ///
     /// # Errors
     ///
-    /// - [`Error::AlreadyExists`] if the schedule exists with a different definition.
-    /// - [`Error::InvalidArgument`] if the definition is invalid.
+    /// - [`Error::AlreadyExists`] if the schedule exists with the same version and a different definition.
+    /// - [`Error::InvalidArgument`] if the definition is invalid, or if its calendar would skip every due time.
+    /// - [`Error::NotFound`] if the calendar does not exist.
     /// - [`Error::FailedPrecondition`] if the server is too old for one of the options.
     pub async fn declare_schedule(
         &self,
         schedule: impl Into<String>,
         definition: ScheduleDefinition,
     ) -> Result<v1::DeclareScheduleResponse, Error> {
-        self.put_schedule(schedule.into(), definition, false).await
-    }
-
-    /// Creates a schedule or replaces its definition, with immediate effect.
-    pub async fn replace_schedule(
-        &self,
-        schedule: impl Into<String>,
-        definition: ScheduleDefinition,
-    ) -> Result<v1::DeclareScheduleResponse, Error> {
-        self.put_schedule(schedule.into(), definition, true).await
-    }
-
-    async fn put_schedule(
-        &self,
-        schedule: String,
-        definition: ScheduleDefinition,
-        replace: bool,
-    ) -> Result<v1::DeclareScheduleResponse, Error> {
-        let paused = definition.paused;
-        let version = definition.version;
+        let ScheduleDefinition { paused, version, .. } = definition;
         let definition = Some(definition.into_proto()?);
-        let message = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision: None, paused, version };
+        let message = v1::DeclareScheduleRequest { schedule: schedule.into(), definition, if_revision: None, paused, version };
         self.core.call(Policy::DECLARE, message).await.result
     }
 

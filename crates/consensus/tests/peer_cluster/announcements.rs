@@ -44,7 +44,7 @@ fn daily() -> DeclareSchedule {
     let cron = Cron::new("@daily", "UTC").unwrap();
     let recurrence = Recurrence { pattern: Some(Pattern::Cron(cron)) };
     let definition = ScheduleDefinition { recurrence, ..ScheduleDefinition::default() };
-    DeclareSchedule { schedule: "daily".into(), definition, replace: false, ..Default::default() }
+    DeclareSchedule { schedule: "daily".into(), definition, ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -26,7 +26,7 @@ proto_enum! {
 }
 
 proto_enum! {
-    /// The policy for a due time at which the calendar is closed. Defaults to `skip`.
+    /// The policy for a due time at which the schedule's calendar is closed. Defaults to `skip`.
     WhenClosed
 }
 
@@ -65,7 +65,7 @@ pub struct ScheduleDefinition {
     /// The number of firings after which the schedule finishes.
     firings_max: Option<u32>,
     overlap: Option<Overlap>,
-    /// The calendar that skips or moves due times.
+    /// The calendar that skips or moves due times, in its own time zone.
     calendar: Option<String>,
     when_closed: Option<WhenClosed>,
     /// The message, with a `queue` or an `exchange`. At most 64 KiB. A preview needs no message.

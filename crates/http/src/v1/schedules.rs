@@ -8,7 +8,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::browse::parse_headers;
-use super::common::{Declared, Paging, convert_all};
+use super::common::{Paging, convert_all};
 use super::schedule_definition::ScheduleDefinition;
 use crate::caller::Caller;
 use crate::extract::{Json, Path, Query};
@@ -35,6 +35,8 @@ pub struct Schedule {
     definition: ScheduleDefinition,
     /// True if `definition.message` contains only its destination, because the user may not browse the schedule.
     content_hidden: bool,
+    /// The highest version that the schedule was declared with.
+    version: u32,
     paused: bool,
     /// Null if the schedule is paused or finished.
     next_due_at: Option<Timestamp>,
@@ -54,6 +56,7 @@ impl From<v1::Schedule> for Schedule {
             name: schedule.name,
             definition: schedule.definition.unwrap_or_default().into(),
             content_hidden: schedule.content_hidden,
+            version: schedule.version,
             paused: schedule.paused,
             next_due_at: Timestamp::nonzero(schedule.next_due_at_ms),
             fired: schedule.fired,
@@ -224,33 +227,49 @@ async fn get_schedule(
 #[serde(default)]
 #[into_params(parameter_in = Query)]
 struct DeclareOptions {
-    /// If true, an existing schedule is updated. Otherwise, a different definition fails with `already_exists`.
-    replace: bool,
-    /// The `revision` that the update is based on. If the schedule has changed since, the update fails with
-    /// `failed_precondition`.
+    /// The version of the declaration. Increase it whenever you change the definition.
+    version: u32,
+    /// The `revision` that an edit is based on. An edit needs no higher `version`. If the schedule has changed since, it
+    /// fails with `failed_precondition`.
     #[param(value_type = Option<String>, pattern = "^[0-9a-f]{16}$")]
     if_revision: Option<Revision>,
-    /// If true, a new schedule starts paused. With `replace`, an existing one is paused too. A declaration never resumes
-    /// a schedule.
+    /// If true, a schedule that this request creates or updates is paused. A declaration never resumes a schedule.
     paused: bool,
 }
 
+/// The result of declaring a schedule.
+#[derive(Serialize, ToSchema)]
+struct ScheduleDeclared {
+    /// False if the schedule already existed.
+    created: bool,
+    /// True if the request raised the schedule's version or edited it.
+    updated: bool,
+    /// True if the declaration had no effect, because the schedule has a higher version.
+    superseded: bool,
+    /// Configuration problems that keep the schedule from working.
+    warnings: Vec<String>,
+}
+
 /// Create or update a schedule
+///
+/// If the schedule exists, a higher `version` replaces its definition, and a lower one changes nothing. The same version
+/// fails with `already_exists` if the definition differs.
 #[utoipa::path(
     put, path = "/schedules/{schedule}", tag = "Schedules", params(DeclareOptions), request_body = ScheduleDefinition,
-    responses((status = 201, body = Declared), (status = 200, body = Declared))
+    responses((status = 201, body = ScheduleDeclared), (status = 200, body = ScheduleDeclared))
 )]
 async fn declare_schedule(
     caller: Caller,
     Path(schedule): Path<String>,
-    Query(DeclareOptions { replace, if_revision, paused }): Query<DeclareOptions>,
+    Query(DeclareOptions { version, if_revision, paused }): Query<DeclareOptions>,
     Json(body): Json<ScheduleDefinition>,
-) -> Result<Declared> {
+) -> Result<(StatusCode, Json<ScheduleDeclared>)> {
     let definition = Some(body.try_into()?);
     let if_revision = if_revision.map(|revision| revision.0);
-    let request = v1::DeclareScheduleRequest { schedule, definition, replace, if_revision, paused, version: 0 };
-    let v1::DeclareScheduleResponse { created, warnings, .. } = caller.write_idempotent(request).await?;
-    Ok(Declared { created, warnings })
+    let request = v1::DeclareScheduleRequest { schedule, definition, if_revision, paused, version };
+    let v1::DeclareScheduleResponse { created, updated, superseded, warnings, .. } = caller.write_idempotent(request).await?;
+    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(ScheduleDeclared { created, updated, superseded, warnings })))
 }
 
 /// Delete a schedule

@@ -24,7 +24,7 @@ fn clock_ahead_log() -> Vec<(u64, Vec<Command>)> {
         message: message("hourly"),
         ..ScheduleDefinition::default()
     };
-    let schedule = DeclareSchedule { schedule: "hourly".into(), definition, replace: false, ..Default::default() };
+    let schedule = DeclareSchedule { schedule: "hourly".into(), definition, ..Default::default() };
     let producer = |sequence| Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
     let publish = |message: PublishMessage, sequence| {
         Command::Publish(Publish { messages: vec![message], producer: producer(sequence) })

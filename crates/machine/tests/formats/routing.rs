@@ -86,7 +86,7 @@ fn schedules() -> Vec<Command> {
         Command::DeclareSchedule(Box::new(DeclareSchedule {
             schedule: schedule.into(),
             definition,
-            replace: true,
+            version: 1,
             ..Default::default()
         }))
     };

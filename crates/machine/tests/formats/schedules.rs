@@ -21,7 +21,7 @@ fn tzdb_log() -> Vec<(u64, Vec<Command>)> {
         message: message("scheduled"),
         ..ScheduleDefinition::default()
     };
-    let declare = DeclareSchedule { schedule: "nine".into(), definition, replace: false, ..Default::default() };
+    let declare = DeclareSchedule { schedule: "nine".into(), definition, ..Default::default() };
     let renew = RenewTimeZones {
         tzdb_version: "2026f".into(),
         source: TimeZoneSource::Build.into(),
@@ -47,7 +47,7 @@ fn tzdb_updates_match_the_recorded_files() {
 
 /// Returns a log that replaces a cron schedule after it becomes due but before it fires.
 fn cron_log() -> Vec<(u64, Vec<Command>)> {
-    let declare = |body: &'static str| {
+    let declare = |body: &'static str, version| {
         let cron = Cron::new("0,30 9-17 * * FRI-MON", "Europe/Vienna").unwrap();
         let definition = ScheduleDefinition {
             recurrence: Recurrence { pattern: Some(Pattern::Cron(cron)) },
@@ -61,11 +61,11 @@ fn cron_log() -> Vec<(u64, Vec<Command>)> {
         Command::DeclareSchedule(Box::new(DeclareSchedule {
             schedule: "cron".into(),
             definition,
-            replace: true,
+            version,
             ..Default::default()
         }))
     };
-    vec![(START_MS, vec![declare("old")]), (START_MS + 1_800_000, vec![declare("new")])]
+    vec![(START_MS, vec![declare("old", 0)]), (START_MS + 1_800_000, vec![declare("new", 1)])]
 }
 
 #[test]

@@ -91,7 +91,7 @@ impl Fixture {
 pub fn schedule(name: &str, message: PublishMessage, pattern: &Pattern) -> Command {
     let recurrence = Recurrence { pattern: Some(pattern.clone()) };
     let definition = ScheduleDefinition { recurrence, message, misfire_after_ms: 60_000, ..Default::default() };
-    let declare = DeclareSchedule { schedule: name.into(), definition, replace: true, ..Default::default() };
+    let declare = DeclareSchedule { schedule: name.into(), definition, ..Default::default() };
     Command::DeclareSchedule(Box::new(declare))
 }
 

@@ -219,6 +219,7 @@ pub struct Producer {
 pub struct Schedule {
     pub id: u64,
     pub definition: ScheduleDefinition,
+    pub version: u32,
     pub paused: bool,
     pub next_due_ms: Option<u64>,
     /// The time at which the schedule finished. A schedule finishes when it will never fire again.

@@ -15,11 +15,19 @@ impl Reference {
         let finished_at_ms = self.now_ms;
         let definition = declare.definition.clone();
         if let Some(schedule) = self.schedules.get_mut(&name) {
-            if schedule.definition == definition {
+            let version = schedule.version;
+            if declare.version < version {
+                return Ok(Reply::ScheduleSuperseded { version });
+            }
+            if declare.version == version && schedule.definition == definition {
                 return Ok(Reply::ScheduleDeclared { created: false });
             }
-            if !declare.replace {
-                return Err(Refusal::ScheduleDiffers { schedule: name });
+            if declare.version == version {
+                return Err(Refusal::ScheduleDiffers { schedule: name, version });
+            }
+            schedule.version = declare.version;
+            if schedule.definition == definition {
+                return Ok(Reply::ScheduleUpdated);
             }
             let mut next_due_ms = if schedule.paused { None } else { next_due_ms };
             let mut retry_at_ms = None;
@@ -55,12 +63,13 @@ impl Reference {
                 let fired_ms = self.now_ms;
                 self.remember(&name, FiringRecord { due_ms, fired_ms, skipped: true, ..Default::default() });
             }
-            return Ok(Reply::ScheduleDeclared { created: false });
+            return Ok(Reply::ScheduleUpdated);
         }
         self.last_schedule += 1;
         let schedule = Schedule {
             id: self.last_schedule,
             definition,
+            version: declare.version,
             paused: false,
             next_due_ms,
             finished_at_ms,

@@ -197,7 +197,7 @@ pub enum Op {
     DeclareSchedule {
         schedule: usize,
         definition: NewSchedule,
-        replace: bool,
+        version: u32,
     },
     DeleteSchedule {
         schedule: usize,

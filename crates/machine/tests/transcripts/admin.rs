@@ -19,7 +19,7 @@ use crate::transcripts::script::{Words, message, number, producer};
 ///   sequences can be replaced by `id=ID [after=SEQUENCE]` or `matching FILTER`, where `FILTER` is `[scheduled] [ready]
 ///   [leased] [retained] [failed] [headers=NAME:VALUE,...] [from=MS] [before=MS] [priority_min=N] [priority_max=N]`.
 /// - `move QUEUE FILTER to=QUEUE`
-/// - `schedule NAME [replace] QUEUE BODY ...` with the message options of `publish`; one of `every=MS [anchor=MS]`,
+/// - `schedule NAME QUEUE BODY [version=N] ...` with the message options of `publish`; one of `every=MS [anchor=MS]`,
 ///   `dates=MS,MS...` or `cron=FIELD_FIELD... [zone=NAME]`; and `[start=MS] [end=MS] [jitter=MS] [misfire_after=MS]
 ///   [misfires=N]`
 /// - `first-user|add-user|change-user NAME [hash=TEXT] [administrator=true|false] [configure=PATTERN] [write=PATTERN]
@@ -213,7 +213,7 @@ fn filter(words: &mut Words) -> Result<Filter, String> {
 
 fn schedule(words: &mut Words) -> Result<Command, String> {
     let schedule = words.next("schedule")?.into();
-    let replace = words.flag("replace");
+    let version = words.text("version").map_or(Ok(0), str::parse).map_err(|_| "`version` must be a number")?;
     let pattern = match (words.text("dates"), words.text("cron")) {
         (Some(dates), _) => {
             Pattern::Dates(Dates { at_ms: dates.split(',').map(number).collect::<Result<_, String>>()? })
@@ -237,5 +237,5 @@ fn schedule(words: &mut Words) -> Result<Command, String> {
         message: message(words)?,
         ..ScheduleDefinition::default()
     };
-    Ok(Command::DeclareSchedule(Box::new(DeclareSchedule { schedule, definition, replace, ..Default::default() })))
+    Ok(Command::DeclareSchedule(Box::new(DeclareSchedule { schedule, definition, version, ..Default::default() })))
 }

@@ -149,6 +149,8 @@ impl Runner {
             }
             Reply::ScheduleDeclared { created: true } => "schedule declared".into(),
             Reply::ScheduleDeclared { created: false } => "schedule declared already".into(),
+            Reply::ScheduleUpdated => "schedule updated".into(),
+            reply @ (Reply::ScheduleSuperseded { .. } | Reply::ScheduleEditKept) => format!("{reply:?}"),
             Reply::Triggered { firing } => format!("triggered: {}", fired(firing)),
             Reply::Attached { resumed, lost, .. } => {
                 format!("{}{}", if *resumed { "resumed" } else { "attached" }, lost_leases(lost))

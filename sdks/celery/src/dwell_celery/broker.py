@@ -141,12 +141,24 @@ class Broker:
                 raise
 
     def declare_schedule(self, name: str, spec: ScheduleSpec) -> None:
-        """Creates or updates a schedule. An unchanged schedule keeps running."""
+        """Creates or updates a schedule. An unchanged schedule keeps running.
+
+        Beat's entries have no versions, so a changed entry gets the next one.
+        """
         more = options(spec.outgoing)
         if spec.delay_s:
             more["delay"] = spec.delay_s
         schedule = self._client.schedule(name)
-        schedule.declare(spec.when, spec.key, spec.outgoing.body, exchange=spec.exchange, replace=True, **more)
+        try:
+            version = schedule.describe().version
+        except dwell.NotFound:
+            version = 0
+
+        more["exchange"] = spec.exchange
+        try:
+            schedule.declare(spec.when, spec.key, spec.outgoing.body, version=version, **more)
+        except dwell.AlreadyExists:
+            schedule.declare(spec.when, spec.key, spec.outgoing.body, version=version + 1, **more)
 
     def prune_schedules(self, prefix: str, keep: set[str]) -> None:
         """Deletes the schedules whose names start with `prefix`, except those in `keep`."""

@@ -19,7 +19,7 @@ func run(ctx context.Context, client *dwell.Client) error {
 	}
 	nightly := client.Schedule("nightly")
 	err := nightly.Declare(ctx, dwell.ScheduleDefinition{
-		Cron: "30 2 * * *", TimeZone: "Europe/Vienna", Queue: "batches", Body: []byte("backup"), Replace: true,
+		Cron: "30 2 * * *", TimeZone: "Europe/Vienna", Queue: "batches", Body: []byte("backup"), Version: 1,
 	})
 	if err != nil {
 		return err

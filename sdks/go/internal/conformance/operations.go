@@ -189,7 +189,7 @@ func schedule(ctx context.Context, s *dwell.Schedule, method string, a arguments
 	case "declare":
 		return nil, s.Declare(ctx, dwell.ScheduleDefinition{
 			Cron: a.text("cron"), TimeZone: a.text("time_zone"), Every: a.duration("every"), Queue: a.text("to"),
-			Body: decodeBody(a.text("body")), Replace: take[bool](a, "replace"), Options: a.publishOptions(),
+			Body: decodeBody(a.text("body")), Version: take[uint32](a, "version"), Options: a.publishOptions(),
 		})
 	case "pause":
 		return nil, s.Pause(ctx)

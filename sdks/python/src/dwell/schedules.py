@@ -24,6 +24,9 @@ type Misfire = Literal["skip", "once", "all"]
 type Overlap = Literal["allow", "skip"]
 """The policy for a due time at which the previous run is unfinished."""
 
+type WhenClosed = Literal["skip", "skip_day", "next_day", "previous_day"]
+"""The policy for a due time at which a schedule's calendar is closed. Only "skip" considers the calendar's hours."""
+
 type Dialect = Literal["dwell", "kubernetes", "spring", "quartz", "eventbridge"]
 """The system that a cron expression was written for."""
 
@@ -105,6 +108,8 @@ def definition(
     misfires_max: int = 0,
     firings_max: int | None = None,
     overlap: Overlap = "allow",
+    calendar: str = "",
+    when_closed: WhenClosed | None = None,
 ) -> schedules_pb2.ScheduleDefinition:
     """Builds a protobuf schedule definition, leaving the message to publish unset."""
     made = schedules_pb2.ScheduleDefinition(
@@ -116,6 +121,8 @@ def definition(
         misfires_max=misfires_max,
         firings_max=None if firings_max is None else require_integer("firings_max", firings_max, 1),
         overlap=number(schedules_pb2.Overlap, overlap, "overlap"),  # type: ignore[arg-type]
+        calendar=calendar,
+        when_closed=number(schedules_pb2.WhenClosed, when_closed or "unspecified", "when_closed"),  # type: ignore[arg-type]
     )
     made.MergeFrom(when.definition)
     return made
@@ -174,6 +181,8 @@ class ScheduleInfo:
     """A snapshot of a schedule's state."""
 
     name: str
+    version: int
+    """The highest version that the schedule was declared with."""
     paused: bool
     next_due_at: datetime | None
     """The next due time in UTC, or None if the schedule is paused or finished."""
@@ -193,6 +202,7 @@ def schedule_info(schedule: schedules_pb2.Schedule, history: Sequence[schedules_
     """Converts a protobuf schedule to a `ScheduleInfo`."""
     return ScheduleInfo(
         name=schedule.name,
+        version=schedule.version,
         paused=schedule.paused,
         next_due_at=optional_time(schedule.next_due_at_ms),
         fired=schedule.fired,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use dwell_client::{CronDialect, ScheduleDefinition};
-use dwell_proto::v1::{Misfire, Overlap};
+use dwell_proto::v1::{Misfire, Overlap, WhenClosed};
 
 use super::every::Every;
 use crate::arguments::{LocalZone, SetIfSome as _, Time, one_of};
@@ -66,6 +66,12 @@ pub struct DefinitionArguments {
     /// Skip occurrences at or after this time
     #[arg(long, value_name = "TIME")]
     end_at: Option<Time>,
+    /// Skip or move the due times at which this calendar is closed, in the calendar's time zone
+    #[arg(long, value_name = "NAME")]
+    calendar: Option<String>,
+    /// Policy for a due time at which --calendar is closed [default: skip]
+    #[arg(long, value_parser = one_of::<WhenClosed>(), requires = "calendar")]
+    when_closed: Option<WhenClosed>,
     /// Finish after this many firings, not counting skipped ones and manual triggers
     #[arg(long, visible_alias = "count", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     firings_max: Option<u32>,
@@ -124,6 +130,8 @@ impl DefinitionArguments {
         definition = definition
             .set_if_some(self.time_zone(), ScheduleDefinition::time_zone)
             .set_if_some(self.dialect, ScheduleDefinition::dialect)
+            .set_if_some(self.calendar.as_deref(), ScheduleDefinition::calendar)
+            .set_if_some(self.when_closed, ScheduleDefinition::when_closed)
             .set_if_some(self.firings_max, ScheduleDefinition::firings_max)
             .set_if_some(zone.resolve_optional(self.anchor)?, ScheduleDefinition::anchor_ms)
             .set_if_some(zone.resolve_optional(self.start_at)?, ScheduleDefinition::start_at_ms)
@@ -186,6 +194,13 @@ mod tests {
         assert_eq!(parse(&["--cron", "@daily", "--dialect", "spring"]).unwrap(), spring);
         assert!(parse(&["--every", "1m", "--dialect", "spring"]).is_err());
         assert!(parse(&["--every", "1m", "--firings-max", "0"]).is_err());
+    }
+
+    #[test]
+    fn a_policy_for_closed_times_requires_a_calendar() {
+        let moved = ScheduleDefinition::cron("@daily").calendar("office").when_closed(WhenClosed::NextDay);
+        assert_eq!(parse(&["--cron", "@daily", "--calendar", "office", "--when-closed", "next-day"]).unwrap(), moved);
+        assert!(parse(&["--cron", "@daily", "--when-closed", "skip"]).is_err());
     }
 
     #[test]

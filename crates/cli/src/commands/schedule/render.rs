@@ -8,6 +8,7 @@ use dwell_client::{
 use dwell_http::resources;
 use serde_json::{Value, json};
 
+use crate::arguments::choice_name;
 use crate::output::{self, Listed, OutputFormat};
 use crate::time::{format_duration_ms, format_offset, format_time_ms, format_wall_time};
 
@@ -51,11 +52,13 @@ pub fn print_declared(
         let time = if is_local { local_due_line(due) } else { format_time_ms(due.at_ms) };
         format!("next: {time}")
     }));
-    let ScheduleDeclared { created, description, expression, next_due, .. } = declared.clone();
+    let ScheduleDeclared { created, updated, superseded, description, expression, next_due, .. } = declared.clone();
     let preview = SchedulePreview { description, expression, next_due, ..Default::default() };
     let mut value = json!(resources::SchedulePreview::from(preview));
     value["schedule"] = json!(schedule);
     value["created"] = json!(created);
+    value["updated"] = json!(updated);
+    value["superseded"] = json!(superseded);
     output::print_declared(format, &lines.join("\n"), value, &declared.warnings)
 }
 
@@ -116,6 +119,8 @@ fn rows(schedule: &Schedule) -> Vec<(&'static str, String)> {
     let mut rows = vec![
         ("schedule", schedule.name.clone()),
         ("recurrence", recurrence(&definition)),
+        ("calendar", definition.calendar.clone()),
+        ("when closed", choice_name(definition.when_closed()).unwrap_or_default().to_owned()),
         ("destination", destination(&definition)),
         ("next", next(schedule)),
         ("fired", output::plural(schedule.fired, "time")),
@@ -127,6 +132,7 @@ fn rows(schedule: &Schedule) -> Vec<(&'static str, String)> {
         ("overlap policy", overlap_name(definition.overlap()).to_owned()),
         ("created", format_time_ms(schedule.created_at_ms)),
     ];
+    rows.extend((schedule.version != 0).then(|| ("version", schedule.version.to_string())));
     rows.extend((!schedule.owner.is_empty()).then(|| ("declared by", schedule.owner.clone())));
     rows.extend(schedule.warnings.iter().map(|warning| ("warning", warning.clone())));
     rows.retain(|(_, value)| !value.is_empty());

@@ -218,11 +218,11 @@ impl Client {
                 to: queue_name(to),
                 ..Default::default()
             }),
-            Op::DeclareSchedule { schedule, definition: new, replace } => {
+            Op::DeclareSchedule { schedule, definition: new, version } => {
                 Command::DeclareSchedule(Box::new(DeclareSchedule {
                     schedule: schedule_name(schedule),
                     definition: definition(new, clock_ms),
-                    replace: *replace,
+                    version: *version,
                     ..Default::default()
                 }))
             }

@@ -121,8 +121,8 @@ fn schedule_ops() -> impl Strategy<Value = Op> {
     let names = || 0..SCHEDULES.len();
     let control = prop::sample::select(vec![ScheduleControl::Pause, ScheduleControl::Resume, ScheduleControl::Trigger]);
     prop_oneof![
-        3 => (names(), schedules(), any::<bool>())
-            .prop_map(|(schedule, definition, replace)| Op::DeclareSchedule { schedule, definition, replace }),
+        3 => (names(), schedules(), 0..8_u32)
+            .prop_map(|(schedule, definition, version)| Op::DeclareSchedule { schedule, definition, version }),
         1 => names().prop_map(|schedule| Op::DeleteSchedule { schedule }),
         3 => (names(), control).prop_map(|(schedule, control)| Op::ControlSchedule { schedule, control }),
     ]

@@ -3,7 +3,7 @@
 from datetime import datetime
 from typing import Self, Unpack
 
-from dwell.outgoing import BaseMessageOptions, Body, Named, name_of, outgoing
+from dwell.outgoing import BaseMessageOptions, Body, Named, name_of, outgoing, require_integer
 from dwell.schedules import (
     Firing,
     Misfire,
@@ -11,6 +11,7 @@ from dwell.schedules import (
     Recurrence,
     ScheduleInfo,
     SchedulePreview,
+    WhenClosed,
     definition,
     due_times,
     firing,
@@ -57,7 +58,9 @@ class Schedule:
         misfires_max: int = 0,
         firings_max: int | None = None,
         overlap: Overlap = "allow",
-        replace: bool = False,
+        calendar: str | Named = "",
+        when_closed: WhenClosed | None = None,
+        version: int = 0,
         paused: bool = False,
         **options: Unpack[BaseMessageOptions],
     ) -> Self:
@@ -72,13 +75,14 @@ class Schedule:
         - `firings_max`: finish after this many firings, not counting skipped ones and manual triggers. The count
           restarts only if `when` or `start_at` is replaced.
         - `overlap`: with "skip", due times are skipped while the previous run is waiting, running or awaiting a retry.
-        - `replace`: overwrite an existing schedule.
-        - `paused`: create the schedule paused. With `replace`, also pause an existing one. A declaration never resumes
-          a schedule.
+        - `calendar`, `when_closed`: "skip" (the default) skips a due time at which the calendar is closed. "skip_day",
+          "next_day" and "previous_day" skip or move one whose date is not a working day.
+        - `version`: raise it to change the schedule. A lower version than the schedule's changes nothing.
+        - `paused`: pause the schedule if this call creates or updates it. A declaration never resumes a schedule.
 
         Logs any warnings, and stores the server's interpretation and the next three due times in `declared`.
 
-        Raises `AlreadyExists` if the schedule exists with a different definition and `replace` is not set.
+        Raises `AlreadyExists` if the schedule has the same version and a different definition.
         """
         made = definition(
             when,
@@ -90,10 +94,12 @@ class Schedule:
             misfires_max=misfires_max,
             firings_max=firings_max,
             overlap=overlap,
+            calendar=name_of(calendar),
+            when_closed=when_closed,
         )
         made.message.CopyFrom(outgoing(name_of(exchange), name_of(to), body, **options))
         request = schedules_pb2.DeclareScheduleRequest(
-            schedule=self.name, definition=made, replace=replace, paused=paused
+            schedule=self.name, definition=made, version=require_integer("version", version), paused=paused
         )
         response = (
             await self._session.cluster.call(methods.DECLARE_SCHEDULE, request, Idempotency.IDEMPOTENT_CREATE)
@@ -148,11 +154,14 @@ class Schedule:
         request = schedules_pb2.DescribeScheduleRequest(schedule=self.name, next_max=next_max)
         return (await self._session.cluster.call(methods.DESCRIBE_SCHEDULE, request, Idempotency.READ_ONLY)).response
 
-    async def preview(self, when: Recurrence, count: int = 1) -> SchedulePreview:
+    async def preview(
+        self, when: Recurrence, count: int = 1, *, calendar: str | Named = "", when_closed: WhenClosed | None = None
+    ) -> SchedulePreview:
         """Returns the next `count` due times of `when` and its interpretation, without declaring a schedule.
 
         Raises `InvalidArgument` if the expression is invalid.
         """
-        request = schedules_pb2.PreviewScheduleRequest(definition=definition(when), next_max=count)
+        made = definition(when, calendar=name_of(calendar), when_closed=when_closed)
+        request = schedules_pb2.PreviewScheduleRequest(definition=made, next_max=count)
         response = (await self._session.cluster.call(methods.PREVIEW_SCHEDULE, request, Idempotency.READ_ONLY)).response
         return SchedulePreview(response)
