@@ -48,7 +48,7 @@ def test_a_dialect_keeps_its_meaning_when_sent_back(api, queue, path):
     assert datetime.fromisoformat(api.get(path)["next_due_at"]).strftime("%a %H") == "Mon 09"
 
 
-def test_changing_a_definition_requires_replace(api, queue, path):
+def test_changing_a_definition_requires_a_higher_version(api, queue, path):
     api.put(path, {"dates": [JULY], "message": {"queue": queue}})
     changed = {"every": "100ms", "firings_max": 1, "message": {"queue": queue, "json": [1]}}
     api.fails(409, "already_exists", "PUT", path, changed)

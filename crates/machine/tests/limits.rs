@@ -259,7 +259,11 @@ fn a_pending_schedule_can_be_changed_and_otherwise_fires_once() {
     let pause = ControlSchedule { schedule: "eve-196".into(), control: ScheduleControl::Pause.into() };
     fixture.run(Command::ControlSchedule(pause));
     fixture.run(Command::DeleteSchedule(DeleteSchedule { schedule: "eve-197".into() }));
-    fixture.run(schedule("eve-198", published("", "zoe"), &once_at(9_000)).scoped_to_user("zoe"));
+    let Command::DeclareSchedule(mut update) = schedule("eve-198", published("", "zoe"), &once_at(9_000)) else {
+        panic!("wrong command")
+    };
+    update.version = 1;
+    fixture.run(Command::DeclareSchedule(update).scoped_to_user("zoe"));
     fixture.run(schedule("eve-199", published("", "eve"), &once_at(1_000)).scoped_to_user("zoe"));
     let mut restarted =
         Fixture { machine: Machine::open(&fixture.store).unwrap(), store: fixture.store.clone(), ..fixture };

@@ -422,8 +422,7 @@ fn a_time_correction_proceeds_in_bounded_steps() {
             message: message("q", b"x"),
             ..ScheduleDefinition::default()
         };
-        let declare =
-            DeclareSchedule { schedule: number.to_string(), definition, ..Default::default() };
+        let declare = DeclareSchedule { schedule: number.to_string(), definition, ..Default::default() };
         node.apply(START_MS + 2 * HOUR_MS, Command::DeclareSchedule(Box::new(declare)));
     }
 
@@ -472,8 +471,7 @@ fn a_tzdb_update_writes_only_the_schedules_that_move() {
             message: message("q", b"x"),
             ..ScheduleDefinition::default()
         };
-        let declare =
-            DeclareSchedule { schedule: format!("s{number}"), definition, ..Default::default() };
+        let declare = DeclareSchedule { schedule: format!("s{number}"), definition, ..Default::default() };
         node.apply(START_MS, Command::DeclareSchedule(Box::new(declare)));
     }
     let before = node.store.clone();

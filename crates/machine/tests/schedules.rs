@@ -280,7 +280,12 @@ fn a_conditional_update_can_be_retried_but_does_not_overwrite_another() {
     let update = |schedule: &str, every_ms| {
         let Command::DeclareSchedule(declare) = declare(&every(every_ms)) else { panic!("wrong command") };
         let if_revision = Some(every(1000).revision());
-        Command::DeclareSchedule(Box::new(DeclareSchedule { schedule: schedule.into(), version: 0, if_revision, ..*declare }))
+        Command::DeclareSchedule(Box::new(DeclareSchedule {
+            schedule: schedule.into(),
+            version: 0,
+            if_revision,
+            ..*declare
+        }))
     };
     let mut node = Node::new(&every(1000));
     let commands = vec![update("s", 2000), update("s", 2000), update("s", 3000), update("deleted", 2000)];

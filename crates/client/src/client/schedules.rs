@@ -249,7 +249,8 @@ impl Client {
     ) -> Result<v1::DeclareScheduleResponse, Error> {
         let ScheduleDefinition { paused, version, .. } = definition;
         let definition = Some(definition.into_proto()?);
-        let message = v1::DeclareScheduleRequest { schedule: schedule.into(), definition, if_revision: None, paused, version };
+        let message =
+            v1::DeclareScheduleRequest { schedule: schedule.into(), definition, if_revision: None, paused, version };
         self.core.call(Policy::DECLARE, message).await.result
     }
 

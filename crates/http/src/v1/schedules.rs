@@ -267,7 +267,8 @@ async fn declare_schedule(
     let definition = Some(body.try_into()?);
     let if_revision = if_revision.map(|revision| revision.0);
     let request = v1::DeclareScheduleRequest { schedule, definition, if_revision, paused, version };
-    let v1::DeclareScheduleResponse { created, updated, superseded, warnings, .. } = caller.write_idempotent(request).await?;
+    let v1::DeclareScheduleResponse { created, updated, superseded, warnings, .. } =
+        caller.write_idempotent(request).await?;
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     Ok((status, Json(ScheduleDeclared { created, updated, superseded, warnings })))
 }

@@ -70,7 +70,12 @@ fn create(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> ApplyRes
     Ok(Reply::ScheduleDeclared { created: true })
 }
 
-fn update(step: &mut Step<'_, impl Store>, id: u64, command: DeclareSchedule, is_equivalent: bool) -> Result<(), ApplyError> {
+fn update(
+    step: &mut Step<'_, impl Store>,
+    id: u64,
+    command: DeclareSchedule,
+    is_equivalent: bool,
+) -> Result<(), ApplyError> {
     let paused = command.paused;
     if is_equivalent {
         take_over(step, id, command);
@@ -88,7 +93,11 @@ fn update(step: &mut Step<'_, impl Store>, id: u64, command: DeclareSchedule, is
 }
 
 /// Checks that a definition can fire, and that its owner has room for it in place of `bytes_before`.
-fn check_definition(step: &mut Step<'_, impl Store>, command: &DeclareSchedule, bytes_before: usize) -> Result<(), ApplyError> {
+fn check_definition(
+    step: &mut Step<'_, impl Store>,
+    command: &DeclareSchedule,
+    bytes_before: usize,
+) -> Result<(), ApplyError> {
     let definition = &command.definition;
     step.calendars.check_reference(&definition.calendar)?;
     let calendar = step.calendars.find(&definition.calendar).cloned().map(ScheduleCalendar::from);

@@ -19,7 +19,7 @@ pub enum Problem {
     #[error("the schedule will never fire: it has no future occurrences between its start and end times")]
     NeverDue,
     /// A change of a schedule's calendar has closed all of its remaining occurrences.
-    #[error("the schedule will not fire again, because calendar `{0}` is closed at all of its times; change either of them")]
+    #[error("the schedule will not fire again, because calendar `{0}` is closed at all of its times")]
     NeverOpen(String),
     /// A schedule has fired as often as its definition allows. Contains the limit.
     #[error("the schedule has reached its firing limit of {0}; raise the limit, or delete the schedule to start again")]
@@ -185,7 +185,11 @@ impl Inspector<'_> {
     /// finished.
     pub fn schedule(&mut self, schedule: &ScheduleView) -> Vec<Problem> {
         let has_run = schedule.fired > 0 || schedule.skipped > 0;
-        if has_run && is_finished(schedule) && !schedule.is_dormant { Vec::new() } else { self.declared_schedule(schedule) }
+        if has_run && is_finished(schedule) && !schedule.is_dormant {
+            Vec::new()
+        } else {
+            self.declared_schedule(schedule)
+        }
     }
 
     fn firings(&mut self, schedule: &ScheduleView) -> Option<Problem> {

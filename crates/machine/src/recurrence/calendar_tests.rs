@@ -9,8 +9,8 @@ use super::{Timetable, parse_timetable};
 use crate::calendar::Calendar;
 use crate::command::WhenClosed::{NextDay, PreviousDay, Skip, SkipDay};
 use crate::command::{
-    CalendarDefinition, CalendarInterval, Cron, DateEntry, Interval, Pattern, Recurrence, ScheduleDefinition, WeeklyPeriod,
-    WhenClosed,
+    CalendarDefinition, CalendarInterval, Cron, DateEntry, Interval, Pattern, Recurrence, ScheduleDefinition,
+    WeeklyPeriod, WhenClosed,
 };
 use crate::time_zones::TimeZoneDatabase;
 

@@ -183,7 +183,8 @@ impl<'a> Moves<'a> {
         let mut dates = self.dates_of(working_day);
         std::iter::from_fn(move || {
             while !dates.is_empty() {
-                let wall_ms = self.occurrence_from(bounds.occurrence_wall_ms.max(dates.start * DAY_MS + from_time_ms))?;
+                let wall_ms =
+                    self.occurrence_from(bounds.occurrence_wall_ms.max(dates.start * DAY_MS + from_time_ms))?;
                 let day = wall_ms.div_euclid(DAY_MS);
                 if day == dates.start {
                     dates.start += 1;

@@ -265,9 +265,15 @@ impl<S: Store> ScheduleHandler<'_, S> {
                 }
                 ScheduleRecord { definition, owner, owner_id, misfires: 0, suspension: None, ..before.row }
             }
-            None => {
-                ScheduleRecord { name, definition, owner, owner_id, version, created_at_ms: now_ms, ..ScheduleRecord::default() }
-            }
+            None => ScheduleRecord {
+                name,
+                definition,
+                owner,
+                owner_id,
+                version,
+                created_at_ms: now_ms,
+                ..ScheduleRecord::default()
+            },
         };
         self.schedules.link(self.quotas, Schedule::new(id, row, Arc::clone(self.zones), self.calendars));
         self.plan(id, after_ms);

@@ -23,7 +23,13 @@ fn office(time_zone: &str, holidays: &[u64]) -> CalendarDefinition {
 
 fn cron(expression: &str, time_zone: &str, when_closed: WhenClosed) -> ScheduleDefinition {
     let recurrence = Recurrence { pattern: Some(Pattern::Cron(Cron::new(expression, time_zone).unwrap())) };
-    ScheduleDefinition { recurrence, calendar: "office".into(), when_closed: when_closed.into(), ..every(1000) }
+    ScheduleDefinition {
+        recurrence,
+        calendar: "office".into(),
+        when_closed: when_closed.into(),
+        misfire_after_ms: DAY_MS,
+        ..every(1000)
+    }
 }
 
 impl Node {
@@ -57,8 +63,10 @@ impl Node {
 #[test]
 fn a_schedule_that_its_calendar_never_lets_fire_is_refused() {
     let mut node = Node::with_calendar(office("UTC", &[]), &cron("0 3 * * *", "UTC", WhenClosed::SkipDay));
-    let commands =
-        vec![declare(&cron("0 3 * * *", "UTC", WhenClosed::Skip)), declare(&cron("0 9 * * SUN", "UTC", WhenClosed::SkipDay))];
+    let commands = vec![
+        declare(&cron("0 3 * * *", "UTC", WhenClosed::Skip)),
+        declare(&cron("0 9 * * SUN", "UTC", WhenClosed::SkipDay)),
+    ];
     let refused = Reply::Refused(Refusal::ScheduleNeverOpen { calendar: "office".into() });
     assert_eq!(node.machine.apply(&mut node.store, START_MS, commands).unwrap().replies, [refused.clone(), refused]);
 }
@@ -79,7 +87,7 @@ fn closing_a_date_fires_an_occurrence_that_moves_into_the_past_unless_it_merges(
 #[test]
 fn a_firing_that_jitter_delays_survives_the_closing_of_its_date() {
     let definition = ScheduleDefinition { jitter_ms: HOUR_MS, ..cron("0 10 * * *", "UTC", WhenClosed::Skip) };
-    let mut node = Node::with_calendar(office("UTC", &[]), &ScheduleDefinition { misfires_max: 1, ..definition });
+    let mut node = Node::with_calendar(office("UTC", &[]), &definition);
     node.now_ms = december(1, 10);
     node.set_calendar(office("UTC", &[1, 2]));
     node.run_until(december(4, 0));

@@ -213,7 +213,7 @@ fn filter(words: &mut Words) -> Result<Filter, String> {
 
 fn schedule(words: &mut Words) -> Result<Command, String> {
     let schedule = words.next("schedule")?.into();
-    let version = words.text("version").map_or(Ok(0), str::parse).map_err(|_| "`version` must be a number")?;
+    let version = words.number("version", 0)?;
     let pattern = match (words.text("dates"), words.text("cron")) {
         (Some(dates), _) => {
             Pattern::Dates(Dates { at_ms: dates.split(',').map(number).collect::<Result<_, String>>()? })

@@ -154,11 +154,11 @@ class Broker:
         except dwell.NotFound:
             version = 0
 
-        more["exchange"] = spec.exchange
+        body = spec.outgoing.body
         try:
-            schedule.declare(spec.when, spec.key, spec.outgoing.body, version=version, **more)
+            schedule.declare(spec.when, spec.key, body, exchange=spec.exchange, version=version, **more)
         except dwell.AlreadyExists:
-            schedule.declare(spec.when, spec.key, spec.outgoing.body, version=version + 1, **more)
+            schedule.declare(spec.when, spec.key, body, exchange=spec.exchange, version=version + 1, **more)
 
     def prune_schedules(self, prefix: str, keep: set[str]) -> None:
         """Deletes the schedules whose names start with `prefix`, except those in `keep`."""

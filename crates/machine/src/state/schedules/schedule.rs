@@ -43,7 +43,12 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(in crate::state) fn new(id: u64, row: ScheduleRecord, zones: Arc<TimeZoneDatabase>, calendars: &Calendars) -> Schedule {
+    pub(in crate::state) fn new(
+        id: u64,
+        row: ScheduleRecord,
+        zones: Arc<TimeZoneDatabase>,
+        calendars: &Calendars,
+    ) -> Schedule {
         let calendar = calendars.find(&row.definition.calendar).cloned();
         Schedule { id, row, zones, calendar, timetable: OnceLock::new() }
     }
@@ -281,7 +286,12 @@ impl Schedule {
 
     /// Switches to another time zone database, and to the calendar that was compiled with it. Returns the time from
     /// which to recompute the next due time, or `None` if the next due time is unaffected.
-    pub(super) fn switch_zones(&mut self, zones: &Arc<TimeZoneDatabase>, calendars: &Calendars, now_ms: u64) -> Option<u64> {
+    pub(super) fn switch_zones(
+        &mut self,
+        zones: &Arc<TimeZoneDatabase>,
+        calendars: &Calendars,
+        now_ms: u64,
+    ) -> Option<u64> {
         let calendar = calendars.find(&self.row.definition.calendar);
         let has_same_rules = self.time_zone().is_none_or(|name| zones.has_same_rules(&self.zones, name));
         if has_same_rules && calendar.is_none_or(|calendar| self.uses(calendar)) {

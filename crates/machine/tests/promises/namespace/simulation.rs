@@ -210,7 +210,10 @@ impl Simulation {
             Op::Unbind(queue) => Command::Unbind(Unbind { binding: binding(queue) }),
             Op::Policy(Some(rules)) => policy(rules),
             Op::Policy(None) => Command::DeletePolicy(DeletePolicy { policy: NAME.into(), operator: false }),
-            Op::Schedule(change) => schedule(change, self.broker.now_ms),
+            Op::Schedule(change) => {
+                let version = self.broker.machine.schedule(NAME, 0).map_or(0, |stored| stored.version + 1);
+                schedule(change, version, self.broker.now_ms)
+            }
             _ => unreachable!("{op:?}"),
         }
     }
@@ -247,7 +250,7 @@ fn policy(rules: Rules) -> Command {
     }))
 }
 
-fn schedule(change: ScheduleChange, now_ms: u64) -> Command {
+fn schedule(change: ScheduleChange, version: u32, now_ms: u64) -> Command {
     let schedule = NAME.to_owned();
     let control = match change {
         ScheduleChange::Declare(interval_ms) => {
@@ -258,7 +261,7 @@ fn schedule(change: ScheduleChange, now_ms: u64) -> Command {
                 message: PublishMessage { routing_key: A.into(), ..Default::default() },
                 ..Default::default()
             };
-            let declare = DeclareSchedule { schedule, definition, replace: true, ..Default::default() };
+            let declare = DeclareSchedule { schedule, definition, version, ..Default::default() };
             return Command::DeclareSchedule(Box::new(declare));
         }
         ScheduleChange::Delete => return Command::DeleteSchedule(DeleteSchedule { schedule }),

@@ -44,7 +44,9 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::ExchangeDiffers { exchange, field } => {
             new(Reason::ExchangeConflict).with("exchange", exchange).with("field", field)
         }
-        Refusal::ScheduleDiffers { schedule, version } => new(Reason::ScheduleConflict).with("schedule", schedule).with("version", version),
+        Refusal::ScheduleDiffers { schedule, version } => {
+            new(Reason::ScheduleConflict).with("schedule", schedule).with("version", version)
+        }
         Refusal::NamespaceDiffers { namespace, field } => {
             new(Reason::NamespaceConflict).with("namespace", namespace).with("field", field)
         }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, ControlSchedule, DeleteSchedule, Filter, Growth, Inspector, Pattern, Refusal, Reply, ScheduleControl,
-    ScheduleCalendar, ScheduleDefinition, ScheduleView, TimeZoneDatabase, describe_schedule,
+    Command, ControlSchedule, DeleteSchedule, Filter, Growth, Inspector, Pattern, Refusal, Reply, ScheduleCalendar,
+    ScheduleControl, ScheduleDefinition, ScheduleView, TimeZoneDatabase, describe_schedule,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
@@ -85,7 +85,9 @@ impl SchedulesHandler {
         match reply {
             Reply::ScheduleDeclared { .. } | Reply::ScheduleUpdated => {}
             Reply::ScheduleSuperseded { version } => {
-                warnings.push(format!("the schedule has the higher version {version}, so this declaration changed nothing"));
+                warnings.push(format!(
+                    "the schedule has the higher version {version}, so this declaration changed nothing"
+                ));
             }
             Reply::ScheduleEditKept => {
                 warnings.push("the schedule keeps a later edit; to overwrite it, declare a higher version".into());
@@ -105,7 +107,8 @@ impl SchedulesHandler {
                 warnings.push(format!("this declaration took over the suspended schedule, which {state}"));
             }
             if wants_pause && !view.paused {
-                warnings.push("the schedule already exists and is running; to pause it, declare a higher version".into());
+                warnings
+                    .push("the schedule already exists and is running; to pause it, declare a higher version".into());
             }
             next_due_ms = self.next_due_of(&view, Arc::clone(&zones), DECLARED_NEXT_MAX).await?;
             definition = view.definition;

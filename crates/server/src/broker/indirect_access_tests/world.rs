@@ -231,7 +231,8 @@ impl World {
                     ..Default::default()
                 });
                 let schedule = "schedule".to_owned();
-                let request = v1::DeclareScheduleRequest { schedule, definition, replace: true, ..Default::default() };
+                let version = self.machine.schedule(&schedule, 0).map_or(0, |stored| stored.version + 1);
+                let request = v1::DeclareScheduleRequest { schedule, definition, version, ..Default::default() };
                 let zones = TimeZoneDatabase::original();
                 let command = validate::declare_schedule(request.clone(), &LIMITS, &zones, now_ms, now_ms).ok()?;
                 self.send(user, &request, Command::DeclareSchedule(Box::new(command)))?;

@@ -209,7 +209,8 @@ fn as_declare_schedule(bytes: Bytes) -> Result<Option<Command>, Refused> {
 fn as_preview(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let (definition, next_max) =
         preview(decode::<v1::PreviewScheduleRequest>(bytes)?, &TimeZoneDatabase::original(), NOW_MS)?;
-    let due = dwell_machine::preview(&definition, &TimeZoneDatabase::original(), None, NOW_MS, next_max.min(20)).unwrap();
+    let due =
+        dwell_machine::preview(&definition, &TimeZoneDatabase::original(), None, NOW_MS, next_max.min(20)).unwrap();
     assert!(due.is_sorted());
     Ok(None)
 }
@@ -446,13 +447,8 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         let previewed = v1::PreviewScheduleRequest { definition: definition.clone(), next_max: 5 };
         add(previewed.encode_to_vec(), as_preview);
         let schedule = "s".to_owned();
-        let declared = v1::DeclareScheduleRequest {
-            schedule,
-            definition,
-            if_revision: Some(1),
-            paused: true,
-            version: 1,
-        };
+        let declared =
+            v1::DeclareScheduleRequest { schedule, definition, if_revision: Some(1), paused: true, version: 1 };
         add(declared.encode_to_vec(), as_declare_schedule);
     }
     let member = v1::AddMemberRequest {
