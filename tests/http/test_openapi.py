@@ -31,15 +31,17 @@ TIMES = [(datetime.now(UTC) + timedelta(days=days)).isoformat() for days in [1, 
 DURATIONS = ["1h", "0s", "1ms", "100ms", "3650d", "9223372036854775807ms"]
 # Random strings are almost never existing names, durations, or times within the accepted range.
 PLAUSIBLE = {
-    **dict.fromkeys(["queue", "exchange", "to_exchange", "id"], (NAME,)),
+    **dict.fromkeys(["queue", "exchange", "to_exchange", "id", "calendar"], (NAME,)),
     "to_queue": [DESTINATION, NAME],
     **dict.fromkeys(["due_at", "expires_at", "due_from", "due_before", "from", "anchor", "start_at", "end_at"], TIMES),
     **dict.fromkeys(["delay", "ttl", "max_wait", "span", "within", "every", "jitter", "misfire_after"], DURATIONS),
     **dict.fromkeys(["lease_timeout", "work_timeout", "default_delay", "message_ttl", "idle_ttl", "aging"], DURATIONS),
     **dict.fromkeys(["dedupe_window", "stalled_after", "base", "cap", "interval", "retention"], DURATIONS),
+    "working_time": DURATIONS,
     "time_zone": ["Europe/Vienna"],
 }
 SCHEDULE = {"cron": "0 9 * * *", "message": {"queue": NAME}}
+CALENDAR = {"weekly": [{"days": ["monday"], "start": "09:00", "end": "17:00"}]}
 # A valid body for each operation that rejects an empty one.
 BODIES = {
     **{name: {"leases": ["1-1"]} for name in ["ack", "nack", "extend"]},
@@ -49,6 +51,7 @@ BODIES = {
     "move_across_queues": {"handles": [{"queue": NAME, "sequence": 1}], "to_queue": DESTINATION},
     **{name: {"queue": NAME} for name in ["bind", "unbind"]},
     **dict.fromkeys(["declare_schedule", "preview_schedule"], SCHEDULE),
+    **dict.fromkeys(["declare_calendar", "preview_calendar_definition"], CALENDAR),
     "reschedule": {"id": NAME, "delay": "1h"},
     "bulk_reschedule": {"all": True, "delay": "1h"},
     **{f"{name}_across_queues": {"filter": {"id": NAME}} for name in ["recall", "retry"]},
@@ -77,6 +80,8 @@ def existing(target, operation):
     for kind, body in [("queues", {}), ("exchanges", {"kind": "fanout"}), ("schedules", SCHEDULE)]:
         api.request("DELETE", f"/{kind}/{NAME}")
         api.put(f"/{kind}/{NAME}", body)
+    api.request("DELETE", f"/calendars/{NAME}")
+    api.put(f"/calendars/{NAME}", CALENDAR)
     api.put(f"/queues/{DESTINATION}", {})
     if "{namespace}" in operation.path:
         api.put(f"/namespaces/{NAME}")
@@ -84,7 +89,7 @@ def existing(target, operation):
     api.post(f"/schedules/{NAME}/trigger")
     origin = api.new_queue(dead_letter={"routing_key": NAME})
     api.post(f"/queues/{origin}/expire", {"sequences": [api.publish(origin)]})
-    values = dict.fromkeys(["queue", "exchange", "schedule", "namespace"], NAME)
+    values = dict.fromkeys(["queue", "exchange", "schedule", "calendar", "namespace"], NAME)
     values["sequence"] = api.publish(NAME, id=NAME, body="text", delay="1h")
     return {name: value for name, value in values.items() if f"{{{name}}}" in operation.path}
 

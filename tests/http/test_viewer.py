@@ -14,6 +14,7 @@ def shared(tmp_path_factory):
         api = node.wait_until_ready().api
         api.put("/queues/jobs", {"backoff": {"base": "1h"}})
         api.put("/exchanges/jobs")
+        api.put("/calendars/jobs", {"weekly": [{"days": ["monday"], "start": "09:00", "end": "17:00"}]})
         api.put("/schedules/jobs", {"every": "2h", "message": {"queue": "jobs", **CONTENT}})
         api.publish_all("jobs", [CONTENT] * 2)
         api.post("/queues/jobs/nack", {"leases": [api.receive("jobs")[0]["lease"]], "error": "secret"})
@@ -24,6 +25,7 @@ def test_only_browse_reveals_content(shared):
     viewer, browser = shared.client(shared.add_user(view=".*")), shared.client(shared.add_user(browse=".*"))
     sequence = browser.items("/queues/jobs/messages")[0]["sequence"]
     names = {"queue": "jobs", "exchange": "jobs", "schedule": "jobs", "namespace": "default", "sequence": sequence}
+    names["calendar"] = "jobs"
     browser.fails(403, "permission_denied", "GET", "/connections")
     for path in {path.format(**names) for method, path in viewer.operations() if method == "GET"} - {"/connections"}:
         query = {"sequence": sequence} if path.endswith("history") else {}

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserializer, de};
 
-pub use self::bounded::{Headers, list};
+pub use self::bounded::{Headers, list, list_up_to};
 pub use self::time::{Duration, Timestamp};
 
 /// Returns `None` for zero and for the empty string, which protobuf uses for absent values.

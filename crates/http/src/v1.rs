@@ -24,6 +24,8 @@ mod exchanges;
 mod protocol_data;
 mod schedule_definition;
 mod schedules;
+mod calendar_definition;
+mod calendars;
 mod permissions;
 mod pause;
 mod outboxes;
@@ -73,6 +75,7 @@ fn namespaced() -> OpenApiRouter<AppState> {
         .merge(timeline::routes())
         .merge(exchanges::routes())
         .merge(schedules::routes())
+        .merge(calendars::routes())
         .merge(permissions::routes())
         .merge(pause::routes())
         .merge(outboxes::routes())

@@ -15,12 +15,19 @@ const HEADERS_MAX: usize = 256;
 
 /// Deserializes an array of at most [`ITEMS_MAX`] items.
 pub fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
-    deserializer.deserialize_seq(ListVisitor(PhantomData))
+    list_up_to::<ITEMS_MAX, D, T>(deserializer)
 }
 
-struct ListVisitor<T>(PhantomData<T>);
+/// Deserializes an array of at most `MAX` items.
+pub fn list_up_to<'de, const MAX: usize, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    deserializer.deserialize_seq(ListVisitor::<MAX, T>(PhantomData))
+}
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
+struct ListVisitor<const MAX: usize, T>(PhantomData<T>);
+
+impl<'de, const MAX: usize, T: Deserialize<'de>> Visitor<'de> for ListVisitor<MAX, T> {
     type Value = Vec<T>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -30,8 +37,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Vec<T>, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = input.next_element()? {
-            if items.len() == ITEMS_MAX {
-                return Err(A::Error::custom(format!("must have at most {ITEMS_MAX} items")));
+            if items.len() == MAX {
+                return Err(A::Error::custom(format!("must have at most {MAX} items")));
             }
             items.push(item);
         }

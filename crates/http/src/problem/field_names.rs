@@ -20,6 +20,11 @@ const FLATTENED: [&str; 14] = [
 
 /// Returns the JSON path for a protobuf path such as `messages[0].timing.delay_ms`.
 pub fn json_path(path: &str) -> String {
+    // Unlike a schedule's `days`, those of a calendar keep their name.
+    if let Some(rest) = path.strip_prefix("definition.weekly") {
+        return format!("weekly{rest}");
+    }
+
     let (root, path) = path.strip_prefix("definition.message.").map_or(("", path), |rest| ("message.", rest));
     let (parents, last) = path.split_at(path.rfind('.').map_or(0, |dot| dot + 1));
     let parents: String = parents.split_inclusive('.').filter(|it| !FLATTENED.contains(&&it[..it.len() - 1])).collect();

@@ -17,7 +17,8 @@ pub fn routes() -> OpenApiRouter<AppState> {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct Subject {
-    /// The name of a queue, exchange or schedule, which need not exist. Without it, a permission on any name counts.
+    /// The name of a queue, exchange, schedule or calendar, which need not exist. Without it, a permission on any name
+    /// counts.
     name: Option<String>,
 }
 

@@ -3,6 +3,8 @@
 //! `dwell --output json` prints the same types, so that a script can read either source. The files of
 //! `dwell apply` use them too.
 
+pub use super::calendar_definition::CalendarDefinition;
+pub use super::calendars::{Calendar, CalendarDetails, CalendarPreview};
 pub use super::connections::ClientConnection;
 pub use super::exchanges::{Binding, Exchange};
 pub use super::failures::{ErrorGroup, JobHistory};

@@ -99,9 +99,9 @@ impl From<v1::Firing> for Firing {
 }
 
 #[derive(Serialize, ToSchema)]
-struct DueTime {
+pub struct DueTime {
     at: Timestamp,
-    /// The offset of the schedule's time zone at that time. It changes at a daylight saving time transition.
+    /// The offset of the time zone at that time. It changes at a daylight saving time transition.
     utc_offset_seconds: i32,
 }
 
