@@ -39,6 +39,7 @@ def test_the_demo_serves_the_api_and_seeds_only_once(tmp_path: Path) -> None:
             assert dead_letter is not None
             assert dead_letter.deaths[0].reason == "exhausted"
             assert dead_letter.deaths[0].stack_trace.startswith("Traceback")
+            assert client.calendar("berlin-office").describe().queues
             client.schedule("nightly-settlement").delete()
 
         with demo(tmp_path, port) as (client, _):
