@@ -54,6 +54,9 @@ func (c *Client) Exchange(name string) *Exchange { return &Exchange{client: c, n
 // Schedule returns a handle for the named schedule without contacting the cluster.
 func (c *Client) Schedule(name string) *Schedule { return &Schedule{client: c, name: name} }
 
+// Calendar returns a handle for the named calendar without contacting the cluster.
+func (c *Client) Calendar(name string) *CalendarHandle { return &CalendarHandle{client: c, name: name} }
+
 // Conn returns a connection for the generated stubs in package dwellv1, with the client's credentials and namespace.
 //
 // Unary calls return an [*Error], and are retried only while they cannot have taken effect. Streams are not retried.

@@ -28,6 +28,14 @@ func fromMillis(ms int64) time.Time {
 	return time.UnixMilli(ms)
 }
 
+// toMillis is the inverse of fromMillis.
+func toMillis(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixMilli()
+}
+
 // optionalMillis converts a time to a Unix time, or to nil if it is zero.
 func optionalMillis(t time.Time) *int64 {
 	if t.IsZero() {

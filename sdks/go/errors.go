@@ -11,9 +11,9 @@ import (
 
 // The kinds of [Error], for use with [errors.Is].
 var (
-	// ErrNotFound means that the queue, exchange, schedule, message or namespace does not exist.
+	// ErrNotFound means that the queue, exchange, schedule, calendar, message or namespace does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrAlreadyExists means that the queue, exchange or schedule exists with different settings.
+	// ErrAlreadyExists means that the queue, exchange, schedule or calendar exists with different settings.
 	ErrAlreadyExists = errors.New("already exists")
 	// ErrInvalidArgument means that an argument is malformed or out of range.
 	ErrInvalidArgument = errors.New("invalid argument")

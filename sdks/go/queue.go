@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	pb "dwell.example/dwell/dwellv1"
 )
@@ -120,6 +121,8 @@ type QueueInfo struct {
 	Consumers int
 	// Version is the highest [Version] that the queue was declared with.
 	Version uint32
+	// OpensAt is the time at which delivery resumes, if the queue's [Calendar] is closed or [PausedUntil] has not passed.
+	OpensAt time.Time
 	// Warnings describes configuration problems that cause messages to be lost or retained.
 	Warnings []string
 	// Details is the server's full description, including the health, settings and cumulative counters.
@@ -135,5 +138,6 @@ func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
 		Scheduled: int(counts.GetScheduled()), Ready: int(counts.GetReady()), Leased: int(counts.GetLeased()),
 		Failed: int(counts.GetFailed()), Consumers: int(queue.GetConsumers()), Version: queue.GetVersion(),
 		Deliverable: int(queue.GetDeliverable()), Warnings: queue.GetWarnings(), Details: queue,
+		OpensAt: fromMillis(queue.GetHealth().GetOpensAtMs()),
 	}, err
 }

@@ -67,6 +67,7 @@ def _settings_module(api: FileDescriptorSet) -> str:
     enums = {f".dwell.v1.{enum.name}": enum.value for file in api.file for enum in file.enum_type}
     lines = [
         '"""Generated from queues.proto by build_protocol.py. Do not edit."""',
+        "from datetime import datetime",
         "from typing import Literal, TypedDict",
         "from dwell.times import Duration",
         "class ScalarSettings(TypedDict, total=False):",
@@ -75,7 +76,9 @@ def _settings_module(api: FileDescriptorSet) -> str:
         if field.type == field.TYPE_MESSAGE:
             continue
         kind = {field.TYPE_BOOL: "bool", field.TYPE_STRING: "str"}.get(field.type, "int")
-        if field.name.endswith("_ms"):
+        if field.name.endswith("_until_ms"):
+            kind = "datetime"
+        elif field.name.endswith("_ms"):
             kind = "Duration"
         elif values := enums.get(field.type_name):
             prefix = values[0].name.removesuffix("UNSPECIFIED")

@@ -1,3 +1,4 @@
+import { Calendar } from "./calendar.js";
 import { type Config, type ConnectOptions, resolveConfig } from "./config.js";
 import { Context } from "./context.js";
 import { text } from "./convert.js";
@@ -47,6 +48,11 @@ export class Client implements AsyncDisposable {
   /** Returns a handle to a schedule without contacting the server. */
   schedule(name: string): Schedule {
     return new Schedule(this.#context, text(name, "name"));
+  }
+
+  /** Returns a handle to a calendar without contacting the server. */
+  calendar(name: string): Calendar {
+    return new Calendar(this.#context, text(name, "name"));
   }
 
   /**

@@ -18,10 +18,10 @@ export class DwellError extends Error {
   }
 }
 
-/** The queue, exchange, schedule, message or namespace does not exist. */
+/** The queue, exchange, schedule, calendar, message or namespace does not exist. */
 export class NotFound extends DwellError {}
 
-/** The queue, exchange or schedule exists with different settings. */
+/** The queue, exchange, schedule or calendar exists with different settings. */
 export class AlreadyExists extends DwellError {}
 
 /** An argument is invalid. The message names the parameter and its limit. */

@@ -1,3 +1,12 @@
+export type {
+  CalendarInfo,
+  CalendarOptions,
+  CalendarPreview,
+  CalendarPreviewOptions,
+  Opening,
+} from "./calendar.js";
+export { Calendar } from "./calendar.js";
+export type { CalendarDefinition, DateEntry, DatePeriod, Weekday, WeeklyPeriod } from "./calendar-definition.js";
 export { Client, connect } from "./client.js";
 export type { ConnectOptions, Logger } from "./config.js";
 export { type ConsumeOptions, Consumer } from "./consume/consumer.js";

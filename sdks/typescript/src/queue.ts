@@ -25,7 +25,7 @@ import {
 import { type SearchOptions, type SearchResult, search } from "./search.js";
 import { encodeSettings, type QueueSettings } from "./settings.js";
 import { type BrowseOptions, browse, get, type StoredMessage } from "./stored.js";
-import { type Duration, milliseconds, timerDelay } from "./time.js";
+import { type Duration, milliseconds, timerDelay, toDate } from "./time.js";
 import type { CallOptions } from "./transport/transport.js";
 
 export interface DeclareOptions extends QueueSettings, CallOptions {
@@ -70,6 +70,8 @@ export interface QueueInfo extends Record<keyof QueueCounts, number> {
   cause: EnumName<typeof WaitCause> | undefined;
   /** The status, its cause and the remedy, in sentences. */
   explanation: string;
+  /** The time at which delivery resumes, if the queue's calendar is closed or `pausedUntil` has not passed. */
+  opensAt: Date | undefined;
   paused: boolean;
   /** The highest version that the queue was declared with. */
   version: number;
@@ -144,7 +146,7 @@ export class Queue<T = unknown> {
     const request = { queue: this.name, renew: false };
     const { queue } = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
     const { counts, totals, deliverable, consumers, warnings, settings, version } = ProtoQueue.create(queue);
-    const { status, cause, explanation } = QueueHealth.create(queue?.health);
+    const { status, cause, explanation, opensAtMs } = QueueHealth.create(queue?.health);
     return {
       ...toNumbers(QueueCounts.create(counts)),
       totals: toNumbers(QueueTotals.create(totals)),
@@ -154,6 +156,7 @@ export class Queue<T = unknown> {
       status: enumName(QueueStatus, status),
       cause: cause ? enumName(WaitCause, cause) : undefined,
       explanation,
+      opensAt: opensAtMs ? toDate(opensAtMs) : undefined,
       warnings,
       version,
     };

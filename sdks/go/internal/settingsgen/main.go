@@ -35,6 +35,9 @@ func generate(out *protogen.GeneratedFile, field *protogen.Field) {
 	goType := strings.Replace(field.Desc.Kind().String(), "sint", "int", 1)
 	if field.Enum != nil {
 		goType = out.QualifiedGoIdent(field.Enum.GoIdent)
+	} else if strings.HasSuffix(name, "_until_ms") {
+		goType = out.QualifiedGoIdent(protogen.GoImportPath("time").Ident("Time"))
+		value = "toMillis(value)"
 	} else if strings.HasSuffix(name, "_ms") {
 		goType, value = out.QualifiedGoIdent(protogen.GoImportPath("time").Ident("Duration")), goType+"(millis(value))"
 	}

@@ -8,6 +8,7 @@
 
 from dwell import aio
 from dwell.aio.queue import Forecast
+from dwell.blocking.calendar import Calendar
 from dwell.blocking.client import Client, connect
 from dwell.blocking.consumer import Consumer
 from dwell.blocking.exchange import Exchange
@@ -19,6 +20,7 @@ from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
 from dwell.blocking.worker import Worker, run, worker
 from dwell.calendar_timing import CalendarTiming
+from dwell.calendars import CalendarInfo, CalendarPreview, DateEntry, DatePeriod, Opening, WeeklyPeriod
 from dwell.dispositions import Reject, Retry, Snooze
 from dwell.error_groups import ErrorGroup, ErrorGroups
 from dwell.errors import (
@@ -66,10 +68,15 @@ from dwell.users import UserInfo
 __all__ = [
     "AlreadyExists",
     "Backoff",
+    "Calendar",
+    "CalendarInfo",
+    "CalendarPreview",
     "CalendarTiming",
     "Client",
     "ConflictResult",
     "Consumer",
+    "DateEntry",
+    "DatePeriod",
     "DeadLetter",
     "Death",
     "Displaced",
@@ -97,6 +104,7 @@ __all__ = [
     "Mutation",
     "NoReply",
     "NotFound",
+    "Opening",
     "OutcomeUnknown",
     "PermissionDenied",
     "Policy",
@@ -128,6 +136,7 @@ __all__ = [
     "Unroutable",
     "User",
     "UserInfo",
+    "WeeklyPeriod",
     "Worker",
     "aio",
     "connect",

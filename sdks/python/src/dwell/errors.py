@@ -15,7 +15,7 @@ class DwellError(Exception):
 
 
 class NotFound(DwellError):
-    """The queue, exchange, schedule or message does not exist."""
+    """The queue, exchange, schedule, calendar or message does not exist."""
 
 
 class InvalidArgument(DwellError, ValueError):
@@ -23,7 +23,7 @@ class InvalidArgument(DwellError, ValueError):
 
 
 class AlreadyExists(DwellError):
-    """The queue, exchange or schedule already exists with different settings."""
+    """The queue, exchange, schedule or calendar already exists with different settings."""
 
 
 class FailedPrecondition(DwellError):

@@ -13,7 +13,7 @@ from dwell.enums import number, word
 from dwell.errors import InvalidArgument
 from dwell.outgoing import Named, name_of
 from dwell.rate_limits import RateLimit, parse_rate_limit
-from dwell.times import Duration, from_epoch_milliseconds, milliseconds
+from dwell.times import Duration, epoch_milliseconds, from_epoch_milliseconds, milliseconds, optional_time
 from dwell.v1 import queue_health_pb2, queues_pb2
 from dwell.v1.scalar_settings import ScalarSettings
 
@@ -171,6 +171,8 @@ def setting_to_proto(name: str, value: object, parameter: str) -> Any:
 
 
 def _convert(field: Any, value: Any, parameter: str) -> Any:
+    if field.name.endswith("_until_ms"):
+        return epoch_milliseconds(value, parameter)
     if field.name.endswith("_ms"):
         return milliseconds(value, parameter)
     if field.enum_type:
@@ -242,11 +244,13 @@ class QueueInfo:
     version: int = 0
     """The highest version with which the queue has been declared."""
     status: str = "healthy"
-    """One of "stalled", "failing", "late", "paused", "waiting" and "healthy"."""
+    """One of "stalled", "failing", "late", "paused", "closed", "waiting" and "healthy"."""
     cause: str | None = None
     """The main reason for the status, such as "no_consumers"."""
     explanation: str = ""
     """The status, its cause and the remedy, in sentences."""
+    opens_at: datetime | None = None
+    """The time at which delivery resumes, if the queue's calendar is closed or `paused_until` has not passed."""
 
 
 def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
@@ -273,6 +277,7 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         status=word(queue_health_pb2.QueueStatus, queue.health.status),
         cause=word(queue_health_pb2.WaitCause, queue.health.cause) if queue.health.cause else None,
         explanation=queue.health.explanation,
+        opens_at=optional_time(queue.health.opens_at_ms),
     )
 
 

@@ -1,5 +1,6 @@
 """The asyncio client. It has the same API as `dwell`, except that calls to the cluster must be awaited."""
 
+from dwell.aio.calendar import Calendar
 from dwell.aio.client import Client, connect
 from dwell.aio.consumer import Consumer
 from dwell.aio.exchange import Exchange
@@ -13,6 +14,7 @@ from dwell.aio.user import User
 from dwell.aio.worker import Worker, worker
 
 __all__ = [
+    "Calendar",
     "Client",
     "Consumer",
     "Exchange",

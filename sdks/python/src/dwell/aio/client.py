@@ -1,4 +1,4 @@
-"""The client, which provides access to queues, exchanges, schedules and users."""
+"""The client, which provides access to queues, exchanges, schedules, calendars and users."""
 
 import os
 from collections.abc import AsyncIterator
@@ -6,6 +6,7 @@ from datetime import datetime
 from types import TracebackType
 from typing import Any, Literal, Self
 
+from dwell.aio.calendar import Calendar
 from dwell.aio.exchange import Exchange
 from dwell.aio.inventory import Inventory
 from dwell.aio.policy import Policy
@@ -13,6 +14,7 @@ from dwell.aio.queue import Queue
 from dwell.aio.schedule import Schedule
 from dwell.aio.transaction import Transaction
 from dwell.aio.user import User
+from dwell.calendars import CalendarInfo, calendar_info
 from dwell.enums import number
 from dwell.exchanges import ExchangeInfo, exchange_info
 from dwell.greenlets import reject_greenlets
@@ -23,7 +25,16 @@ from dwell.settings import QueueInfo, queue_info
 from dwell.timeline import CalendarUnit, Timeline, timeline_from_proto
 from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.users import UserInfo, user_info
-from dwell.v1 import exchanges_pb2, inventory_pb2, methods, policies_pb2, queues_pb2, schedules_pb2, users_pb2
+from dwell.v1 import (
+    calendars_pb2,
+    exchanges_pb2,
+    inventory_pb2,
+    methods,
+    policies_pb2,
+    queues_pb2,
+    schedules_pb2,
+    users_pb2,
+)
 from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 
@@ -49,6 +60,10 @@ class Client(Inventory):
     def schedule(self, name: str) -> Schedule:
         """Returns a handle to the named schedule without contacting the server."""
         return Schedule(self.session, name)
+
+    def calendar(self, name: str) -> Calendar:
+        """Returns a handle to the named calendar without contacting the server."""
+        return Calendar(self.session, name)
 
     def policy(self, name: str, *, operator: bool = False) -> Policy:
         """Returns a handle to the named policy or operator policy without contacting the server."""
@@ -82,6 +97,13 @@ class Client(Inventory):
         async for page in self._pages(methods.LIST_SCHEDULES, request):
             for schedule in page.schedules:
                 yield schedule_info(schedule)
+
+    async def calendars(self, prefix: str = "") -> AsyncIterator[CalendarInfo]:
+        """Yields the calendars whose names start with `prefix`, sorted by name."""
+        request = calendars_pb2.ListCalendarsRequest(prefix=prefix, page_size=_PAGE_SIZE)
+        async for page in self._pages(methods.LIST_CALENDARS, request):
+            for calendar in page.calendars:
+                yield calendar_info(calendar)
 
     async def users(self) -> AsyncIterator[UserInfo]:
         """Yields all users, sorted by name, with their permissions in this namespace. Administrators only."""

@@ -1,4 +1,4 @@
-"""The client, which provides access to queues, exchanges, schedules and users."""
+"""The client, which provides access to queues, exchanges, schedules, calendars and users."""
 
 import atexit
 import contextlib
@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Self
 
 from dwell import aio
+from dwell.blocking.calendar import Calendar
 from dwell.blocking.exchange import Exchange
 from dwell.blocking.loop import LOOP, blocking, blocking_iterator
 from dwell.blocking.policy import Policy
@@ -56,6 +57,10 @@ class Client:
         """Returns a handle to the named schedule without contacting the server."""
         return Schedule(self._inner.schedule(name))
 
+    def calendar(self, name: str) -> Calendar:
+        """Returns a handle to the named calendar without contacting the server."""
+        return Calendar(self._inner.calendar(name))
+
     def policy(self, name: str, *, operator: bool = False) -> Policy:
         """Returns a handle to the named policy or operator policy without contacting the server."""
         return Policy(self._inner.policy(name, operator=operator))
@@ -71,6 +76,7 @@ class Client:
     queues = blocking_iterator(aio.Client.queues)
     exchanges = blocking_iterator(aio.Client.exchanges)
     schedules = blocking_iterator(aio.Client.schedules)
+    calendars = blocking_iterator(aio.Client.calendars)
     users = blocking_iterator(aio.Client.users)
     policies = blocking_iterator(aio.Client.policies)
     search = blocking(aio.Client.search)
