@@ -10,6 +10,10 @@ test("every page passes axe in both themes, and fits a phone", async ({ page, br
     time_zone: "Europe/Vienna",
     message: { queue: "emails" },
   });
+  await broker.call("PUT", "/calendars/office", {
+    weekly: [{ days: ["monday"], start: "09:00", end: "17:00" }],
+    dates: [{ date: "2100-01-01", name: "New Year's Day" }],
+  });
 
   const link = (name: string) => () => ui.link(name).click();
   const button = (name: string) => () => ui.button(name).click();
@@ -28,6 +32,8 @@ test("every page passes axe in both themes, and fits a phone", async ({ page, br
     link("Schedules"),
     link("digest"),
     button("Edit"),
+    link("Calendars"),
+    link("office"),
     link("Exchanges"),
     button("Create exchange"),
     link("Connections"),

@@ -42,6 +42,10 @@ export function listSchedules(query: QueryOf<"list_schedules">) {
   return skipEmptyPages("schedules", query, (query) => read(api.GET("/api/v1/schedules", { params: { query } })));
 }
 
+export function listCalendars(query: QueryOf<"list_calendars">) {
+  return read(api.GET("/api/v1/calendars", { params: { query } }));
+}
+
 export function listMessages(queue: string, query: QueryOf<"list_messages">) {
   return skipEmptyPages("messages", query, (query) =>
     read(api.GET("/api/v1/queues/{queue}/messages", { params: { path: { queue }, query } })),

@@ -16,6 +16,7 @@ export const queueHref = (name: string) => href(`/queues/${encodeURIComponent(na
 export const exchangeHref = (name: string) => href(`/exchanges/${encodeURIComponent(name)}`);
 export const finishedHref = (queue: string) => href(`/queues/${encodeURIComponent(queue)}/finished`);
 export const scheduleHref = (name: string) => href(`/schedules/${encodeURIComponent(name)}`);
+export const calendarHref = (name: string) => href(`/calendars/${encodeURIComponent(name)}`);
 export const messageHref = (queue: string, sequence: number) =>
   href(`/messages/${encodeURIComponent(queue)}/${sequence}`);
 

@@ -67,6 +67,12 @@ export function formatTime(at: Instant, offsetSeconds?: number): string {
   return `${wallClock} ${formatOffset(offset)}`;
 }
 
+/** Formats the day of the week that an instant has in UTC, such as `Mon`. */
+export const formatWeekday = new Intl.DateTimeFormat("en", { weekday: "short", timeZone: "UTC" }).format;
+
+/** Returns the value for a `datetime-local` input in the user's chosen time zone. */
+export const toTimeInput = (at: Instant) => formatTime(at).split(" ", 2).join("T");
+
 /** Converts the value of a `datetime-local` input in the user's chosen time zone. */
 export function parseTimeInput(value: string): string {
   return toTimestamp(fromWallClock(toMs(`${value}Z`)));

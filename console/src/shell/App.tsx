@@ -4,6 +4,8 @@ import { clusterApi, read, session } from "../api/client";
 import { nullIf } from "../api/errors";
 import { useResource } from "../api/queries";
 import { href } from "../lib/navigation";
+import { CalendarPage } from "../pages/calendars/CalendarPage";
+import { CalendarsPage } from "../pages/calendars/CalendarsPage";
 import { ClusterPage } from "../pages/cluster/ClusterPage";
 import { ConnectionsPage } from "../pages/connections/ConnectionsPage";
 import { ExchangePage } from "../pages/exchanges/ExchangePage";
@@ -66,6 +68,8 @@ function Routes() {
       <Route path="/failed" component={FailedPage} />
       <Route path="/schedules" component={SchedulesPage} />
       <Route path="/schedules/:name" component={SchedulePage} />
+      <Route path="/calendars" component={CalendarsPage} />
+      <Route path="/calendars/:name" component={CalendarPage} />
       <Route path="/exchanges" component={ExchangesPage} />
       <Route path="/exchanges/:name" component={ExchangePage} />
       <Route path="/connections" component={ConnectionsPage} />

@@ -1,4 +1,16 @@
-import { CalendarClock, ChartColumn, Layers, Mail, MailX, Menu, Plug, RotateCcw, Server, Split } from "lucide-preact";
+import {
+  CalendarClock,
+  CalendarDays,
+  ChartColumn,
+  Layers,
+  Mail,
+  MailX,
+  Menu,
+  Plug,
+  RotateCcw,
+  Server,
+  Split,
+} from "lucide-preact";
 import type { RenderableProps } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { useLocation } from "preact-iso/router";
@@ -18,6 +30,7 @@ const SECTIONS = [
   { path: "/retrying", title: "Retrying", Icon: RotateCcw },
   { path: "/failed", title: "Failed jobs", Icon: MailX },
   { path: "/schedules", title: "Schedules", Icon: CalendarClock },
+  { path: "/calendars", title: "Calendars", Icon: CalendarDays },
   { path: "/exchanges", title: "Exchanges", Icon: Split },
   { path: "/connections", title: "Connections", Icon: Plug, isRestricted: true },
   { path: "/cluster", title: "Cluster", Icon: Server },

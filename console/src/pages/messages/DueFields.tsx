@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { FormValues } from "../../lib/forms";
 import { timeZone } from "../../lib/preferences";
-import { formatTime, parseTimeInput } from "../../lib/time";
+import { parseTimeInput, toTimeInput } from "../../lib/time";
 import { Field, Select } from "../../ui/controls";
 
 /** Returns the due time that the user entered in `DueFields`. */
@@ -12,7 +12,7 @@ export function dueFrom({ delay, due_at }: FormValues) {
 /** The inputs for a due time. They start from the `current` one, if there is one. */
 export function DueFields({ required, current }: { required?: boolean; current?: string }) {
   const [mode, setMode] = useState(current ? "time" : "delay");
-  const initial = current && formatTime(current).split(" ", 2).join("T");
+  const initial = current && toTimeInput(current);
   const options = { delay: "After a delay", time: "At a time" };
   return (
     <div class="fields">

@@ -1,10 +1,11 @@
+import { listExpiringCalendars } from "../../api/calendars";
 import { listUnhealthyOutboxes, type UnhealthyOutbox } from "../../api/outboxes";
 import { POLL_MS, SLOW_POLL_MS, useResource } from "../../api/queries";
 import { listQueues } from "../../api/resources";
 import { listStoppedSchedules } from "../../api/schedules";
-import type { Queue, Schedule } from "../../api/schema";
+import type { Calendar, Queue, Schedule } from "../../api/schema";
 import { formatCount } from "../../lib/format";
-import { href, namespace, queueHref, scheduleHref } from "../../lib/navigation";
+import { calendarHref, href, namespace, queueHref, scheduleHref } from "../../lib/navigation";
 import { Badge, ErrorNotice, ServerText } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
 import { lateness, needsAttention, QueueStatus } from "./summary";
@@ -40,6 +41,20 @@ function ScheduleRow({ schedule: { name, warnings } }: { schedule: Schedule }) {
   );
 }
 
+function CalendarRow({ calendar: { name, warnings } }: { calendar: Calendar }) {
+  return (
+    <li>
+      <div class="row">
+        <a href={calendarHref(name)}>Calendar {name}</a>
+        <Badge tone="warning">Holidays run out</Badge>
+      </div>
+      <p class="muted small">
+        <ServerText text={warnings.join("; ")} />
+      </p>
+    </li>
+  );
+}
+
 function QueueRow({ queue }: { queue: Queue }) {
   return (
     <li>
@@ -60,8 +75,8 @@ function QueueRow({ queue }: { queue: Queue }) {
 }
 
 /**
- * The unhealthy outboxes of all namespaces, the schedules that cannot fire, and the queues whose work is not getting
- * done, most harmful first. Renders nothing if there are none.
+ * The unhealthy outboxes of all namespaces, the schedules that cannot fire, the queues whose work is not getting done,
+ * most harmful first, and the calendars whose dates are running out. Renders nothing if there are none.
  */
 export function Attention() {
   const query = { unhealthy_first: true, page_size: ROWS_MAX + 1 };
@@ -70,12 +85,16 @@ export function Attention() {
   const stopped = useResource(["stopped-schedules"], () => listStoppedSchedules(ROWS_MAX + 1), {
     pollMs: SLOW_POLL_MS,
   });
+  const expiring = useResource(["expiring-calendars"], () => listExpiringCalendars(ROWS_MAX + 1), {
+    pollMs: SLOW_POLL_MS,
+  });
 
   const queues = ranked.data?.queues.filter(({ health }) => needsAttention(health)) ?? [];
   const outboxes = relays.data ?? [];
   const schedules = stopped.data ?? [];
-  const loadError = [ranked, relays, stopped].find(({ data, error }) => !data && error)?.error;
-  if (queues.length + outboxes.length + schedules.length === 0 && !loadError) return null;
+  const calendars = expiring.data ?? [];
+  const loadError = [ranked, relays, stopped, expiring].find(({ data, error }) => !data && error)?.error;
+  if (queues.length + outboxes.length + schedules.length + calendars.length === 0 && !loadError) return null;
 
   const more = queues.length > ROWS_MAX && <a href={href("/queues")}>More late and failing queues</a>;
   return (
@@ -103,6 +122,14 @@ export function Attention() {
         {queues.slice(0, ROWS_MAX).map((queue) => (
           <QueueRow key={queue.name} queue={queue} />
         ))}
+        {calendars.slice(0, ROWS_MAX).map((calendar) => (
+          <CalendarRow key={calendar.name} calendar={calendar} />
+        ))}
+        {calendars.length > ROWS_MAX && (
+          <li class="small">
+            <a href={href("/calendars")}>More calendars whose holidays run out</a>
+          </li>
+        )}
       </ul>
     </Card>
   );

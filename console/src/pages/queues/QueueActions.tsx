@@ -11,13 +11,14 @@ import { BulkDialog } from "../messages/BulkDialog";
 import { DueFields, dueFrom } from "../messages/DueFields";
 import { DeleteQueueDialog } from "./DeleteQueueDialog";
 import { EditQueueDialog } from "./EditQueueDialog";
+import { isPaused } from "./summary";
 
 export function QueueActions({ queue: details }: { queue: Queue }) {
   const queue = details.name;
-  const { paused } = details.settings;
+  const paused = isPaused(details.settings);
   const verb = paused ? "Resume" : "Pause";
-  const toggle = () =>
-    write(api.PATCH("/api/v1/queues/{queue}", { params: { path: { queue } }, body: { paused: !paused } }));
+  const body = { paused: !paused, paused_until: null };
+  const toggle = () => write(api.PATCH("/api/v1/queues/{queue}", { params: { path: { queue } }, body }));
   const pauseDialog = (
     <ActionDialog title={`${verb} queue`} verb={verb} run={toggle}>
       <p>{paused ? "Consumers receive messages again." : "The queue keeps accepting messages, but delivers none."}</p>

@@ -2,7 +2,7 @@ import { POLL_MS, useResource } from "../../api/queries";
 import { getQueue } from "../../api/resources";
 import type { DeadLetter, MessageState, Queue } from "../../api/schema";
 import { formatBytes, formatCount, formatRate, humanize, NONE } from "../../lib/format";
-import { finishedHref, href } from "../../lib/navigation";
+import { calendarHref, finishedHref, href } from "../../lib/navigation";
 import { Loaded, Notice, Warnings } from "../../ui/feedback";
 import { Card, Page, Properties, Stat, Stats } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
@@ -15,7 +15,7 @@ import { Diagnosis } from "./Diagnosis";
 import { Graphs } from "./Graphs";
 import { Push } from "./Push";
 import { QueueActions } from "./QueueActions";
-import { describeLimits, lateness, QueueStatus } from "./summary";
+import { describeLimits, lateness, pauseEnd, QueueStatus } from "./summary";
 
 export function QueuePage({ name }: { name: string }) {
   const resource = useResource(["queue", name], () => getQueue(name), { pollMs: POLL_MS });
@@ -108,9 +108,12 @@ function deadLetterDestination({ exchange, routing_key }: DeadLetter) {
 
 function Settings({ queue }: { queue: Queue }) {
   const { settings } = queue;
-  const { backoff, failed } = settings;
+  const { backoff, calendar, failed } = settings;
+  const pausedUntil = pauseEnd(settings);
   const values = {
     Limits: describeLimits(settings) || "None",
+    Calendar: calendar && <a href={calendarHref(calendar)}>{calendar}</a>,
+    "Paused until": pausedUntil && <Time at={pausedUntil} />,
     "Current size": formatBytes(queue.counts.bytes),
     Overflow: humanize(settings.overflow ?? "reject"),
     "Maximum attempts": settings.attempts_max ?? "No limit",

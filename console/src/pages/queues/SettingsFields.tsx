@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import type { QueueSettings } from "../../api/schema";
+import { timeZone } from "../../lib/preferences";
 import { Checkbox, Field, Select } from "../../ui/controls";
 import { QueuePicker } from "../../ui/QueuePicker";
 import { SECTIONS, type SettingField } from "./fields";
@@ -42,15 +43,21 @@ interface SettingProps {
   isNew: boolean;
 }
 
+function hintFor({ control, immutable, hint }: SettingField) {
+  if (immutable) return "Fixed once the queue exists.";
+  return control === "time" ? `In the time zone ${timeZone.value}.` : hint;
+}
+
 function Setting({ name, field, value = field.initial ?? "", isNew }: SettingProps) {
   const { label, control, empty, immutable } = field;
-  const hint = immutable ? "Fixed once the queue exists." : field.hint;
+  const hint = hintFor(field);
   const shared = { name, disabled: immutable && !isNew };
   if (control === "checkbox") return <Checkbox {...shared} label={label} hint={hint} defaultChecked={Boolean(value)} />;
   const typed = { ...shared, value, placeholder: empty, required: !empty, autocomplete: "off" };
   const inputs = {
     text: <input {...typed} />,
     number: <input {...typed} type="number" min={0} />,
+    time: <input {...typed} type="datetime-local" step={1} max="9999-12-31T00:00" />,
     queue: <QueuePicker name={name} queue={value} placeholder={empty} />,
   };
   return (

@@ -22,10 +22,10 @@ type Control<Value> = [Value] extends [boolean]
   : [Value] extends [number]
     ? "number"
     : string extends Value
-      ? "text" | "queue"
+      ? "text" | "time" | "queue"
       : Record<Value & string, string>;
 
-export interface SettingField<Kind = "checkbox" | "number" | "text" | "queue" | Record<string, string>> {
+export interface SettingField<Kind = "checkbox" | "number" | "text" | "time" | "queue" | Record<string, string>> {
   label: string;
   control: Kind;
   /** What leaving the field empty means. A field without this, other than a checkbox, is required. */
@@ -87,6 +87,8 @@ const DELIVERY = {
   default_delay: field("Default delay", "text", "None"),
   dedupe_window: field("Dedupe window", "text", "5m"),
   single_active_consumer: flag("Single active consumer", { immutable: true }),
+  calendar: field("Calendar", "text", "Always open", { hint: "Messages are delivered only while it is open." }),
+  paused_until: field("Paused until", "time", "Not paused"),
   paused: flag("Pause deliveries"),
 };
 

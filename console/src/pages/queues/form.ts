@@ -2,16 +2,24 @@
 
 import type { PushSettings, QueueSettings } from "../../api/schema";
 import type { FormValues } from "../../lib/forms";
-import { FIELDS } from "./fields";
+import { parseTimeInput, toTimeInput } from "../../lib/time";
+import { FIELDS, type SettingField } from "./fields";
 
 export function toForm(settings: QueueSettings): FormValues {
   const backoff = settings.backoff && { ...settings.backoff, kind: settings.backoff.kind ?? "fixed" };
-  const values = Object.entries({ ...settings, backoff }).flatMap(([name, value]): [string, unknown][] =>
+  const paused_until = settings.paused_until && toTimeInput(settings.paused_until);
+  const values = Object.entries({ ...settings, backoff, paused_until }).flatMap(([name, value]): [string, unknown][] =>
     value && typeof value === "object"
       ? Object.entries(value).map(([option, inner]) => [`${name}.${option}`, inner])
       : [[name, value]],
   );
   return Object.fromEntries(values.map(([path, value]) => [path, value ? String(value) : undefined]));
+}
+
+function parse(control: SettingField["control"], text: string) {
+  if (control === "checkbox") return true;
+  if (control === "number") return Number(text);
+  return control === "time" ? parseTimeInput(text) : text;
 }
 
 /** A setting whose fields are all empty is null, which selects its default. */
@@ -23,7 +31,7 @@ function fromForm(values: FormValues, isNew: boolean): Record<string, unknown> {
     const text = values[path];
     settings[name] ??= null;
     if (!text) continue;
-    const value = control === "checkbox" || (control === "number" ? Number(text) : text);
+    const value = parse(control, text);
     settings[name] = option ? { ...(settings[name] as object), [option]: value } : value;
   }
   return settings;

@@ -3,12 +3,14 @@ import { now } from "../../lib/clock";
 import { formatBytes, formatCount, humanize, plural } from "../../lib/format";
 import { formatDuration, toMs } from "../../lib/time";
 import { Badge } from "../../ui/feedback";
+import { RelativeTime } from "../../ui/time";
 
 const TONES = {
   stalled: "danger",
   failing: "danger",
   late: "warning",
   paused: "warning",
+  closed: "info",
   waiting: undefined,
   healthy: "success",
 } as const;
@@ -16,6 +18,12 @@ const TONES = {
 /** Returns whether due work is not getting done, and nobody has asked for that. */
 export const needsAttention = ({ status }: QueueHealth) =>
   status === "stalled" || status === "failing" || status === "late";
+
+/** Returns the end of a queue's pause, unless it has passed. */
+export const pauseEnd = ({ paused_until }: QueueSettings) =>
+  paused_until && toMs(paused_until) > now.peek() ? paused_until : undefined;
+
+export const isPaused = (settings: QueueSettings) => Boolean(settings.paused || pauseEnd(settings));
 
 export const statusTone = ({ status }: QueueHealth) => TONES[status ?? "waiting"];
 
@@ -34,7 +42,12 @@ export function QueueStatus({ queue: { health, settings, warnings } }: { queue: 
   return (
     <span>
       <Badge tone={statusTone(health)}>{statusLabel(health)}</Badge>{" "}
-      {settings.paused && health.status === "failing" && <Badge tone="warning">Paused</Badge>}{" "}
+      {isPaused(settings) && health.status === "failing" && <Badge tone="warning">Paused</Badge>}{" "}
+      {health.opens_at && (
+        <span class="muted small">
+          {health.status === "paused" ? "resumes" : "opens"} <RelativeTime at={health.opens_at} upcoming />
+        </span>
+      )}{" "}
       {settings.push && <Badge tone="info">Push</Badge>}{" "}
       {warnings.length > 0 && <Badge tone="danger">{plural(warnings.length, "warning")}</Badge>}
     </span>
@@ -43,7 +56,7 @@ export function QueueStatus({ queue: { health, settings, warnings } }: { queue: 
 
 /** Returns the age of the oldest ready message. It does not tick between polls, because the message may be gone. */
 export function lateness({ oldest_due_at, health }: Queue) {
-  if (!oldest_due_at || health.cause === "awaiting_expiry") return null;
+  if (!oldest_due_at || health.cause === "awaiting_expiry" || health.status === "closed") return null;
   const isLate = health.status === "late" || health.status === "stalled";
   return <span class={isLate ? "late" : "muted"}>{formatDuration(now.peek() - toMs(oldest_due_at))}</span>;
 }

@@ -13,7 +13,7 @@ import { Empty, Loaded, Warnings } from "../../ui/feedback";
 import { Card } from "../../ui/layout";
 import { QueuePicker } from "../../ui/QueuePicker";
 import { showToast } from "../../ui/toast";
-import { RECURRENCES, toMessage, toTiming, toValues } from "./form";
+import { RECURRENCES, toMessage, toTiming, toValues, WHEN_CLOSED } from "./form";
 import { LOOKAHEAD, Upcoming } from "./Upcoming";
 
 const KINDS = Object.fromEntries(RECURRENCES.map(({ kind, label }) => [kind, label]));
@@ -104,6 +104,16 @@ function TimingFields({ values }: { values: FormValues }) {
         <Field label="Overlapping runs">
           <Select name="overlap" options={OVERLAPS} value={values.overlap} />
         </Field>
+      </div>
+      <div class="fields">
+        <Field label="Calendar">
+          <input name="calendar" value={values.calendar ?? ""} autocomplete="off" placeholder="None" />
+        </Field>
+        {values.calendar && (
+          <Field label="When closed">
+            <Select name="when_closed" options={WHEN_CLOSED} value={values.when_closed ?? "skip"} />
+          </Field>
+        )}
       </div>
     </>
   );

@@ -2,12 +2,13 @@ import { api, read } from "../../api/client";
 import { POLL_MS, useResource } from "../../api/queries";
 import type { Schedule, ScheduleDetails } from "../../api/schema";
 import { humanize } from "../../lib/format";
-import { href } from "../../lib/navigation";
+import { calendarHref, href } from "../../lib/navigation";
 import { Loaded, Notice, Warnings } from "../../ui/feedback";
 import { Card, Page, Properties } from "../../ui/layout";
 import { Time } from "../../ui/time";
 import { Content } from "../messages/Content";
 import { FiredMessages, Firings } from "./Firings";
+import { WHEN_CLOSED } from "./form";
 import { ScheduleActions } from "./ScheduleActions";
 import { describeDestination, describeRecurrence, scheduleStatus } from "./summary";
 import { LOOKAHEAD, Upcoming } from "./Upcoming";
@@ -60,6 +61,8 @@ function Definition({ schedule }: { schedule: Schedule }) {
   const values = {
     Recurrence: describeRecurrence(definition),
     "Time zone": definition.time_zone,
+    Calendar: definition.calendar && <a href={calendarHref(definition.calendar)}>{definition.calendar}</a>,
+    "When closed": definition.calendar && WHEN_CLOSED[definition.when_closed ?? "skip"],
     Destination: describeDestination(definition),
     Starts: definition.start_at && <Time at={definition.start_at} />,
     Ends: definition.end_at && <Time at={definition.end_at} />,

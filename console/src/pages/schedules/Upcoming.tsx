@@ -1,15 +1,13 @@
 import type { DueTime } from "../../api/schema";
 import { DAY, SECOND, YEAR } from "../../lib/clock";
 import { plural } from "../../lib/format";
-import { formatDuration, formatTime, toMs } from "../../lib/time";
+import { formatDuration, formatTime, formatWeekday, toMs } from "../../lib/time";
 import { Badge, Empty } from "../../ui/feedback";
 import { RelativeTime } from "../../ui/time";
 
 /** The number of due times to request, which covers a year of a daily schedule. */
 export const LOOKAHEAD = 366;
 const FIRST_ROWS = 6;
-
-const formatWeekday = new Intl.DateTimeFormat("en", { weekday: "short", timeZone: "UTC" }).format;
 
 /** The next due times in the schedule's time zone, and those on both sides of the next DST change. */
 export function Upcoming({ times, zone }: { times: DueTime[]; zone?: string | null }) {

@@ -1,6 +1,6 @@
 // Converts between a schedule's definition and the values of its form.
 
-import type { Misfire, NewMessage, Overlap, ScheduleDefinition } from "../../api/schema";
+import type { Misfire, NewMessage, Overlap, ScheduleDefinition, WhenClosed } from "../../api/schema";
 import { type FormValues, optionalNumber } from "../../lib/forms";
 
 export const RECURRENCES = [
@@ -11,6 +11,13 @@ export const RECURRENCES = [
   { kind: "dates", label: "Dates", hint: "RFC 3339 times, separated by commas.", hasZone: false },
 ] as const;
 
+export const WHEN_CLOSED: Record<WhenClosed, string> = {
+  skip: "Skip if closed at that time",
+  skip_day: "Skip if not a working day",
+  next_day: "Move to the next working day",
+  previous_day: "Move to the previous working day",
+};
+
 export function toValues(definition: ScheduleDefinition): FormValues {
   const { kind } = RECURRENCES.find(({ kind }) => definition[kind]) ?? RECURRENCES[0];
   return {
@@ -19,6 +26,8 @@ export function toValues(definition: ScheduleDefinition): FormValues {
     time_zone: definition.time_zone ?? undefined,
     misfire: definition.misfire ?? "once",
     overlap: definition.overlap ?? "allow",
+    calendar: definition.calendar ?? undefined,
+    when_closed: definition.when_closed ?? undefined,
   };
 }
 
@@ -36,6 +45,8 @@ export function toTiming(original: ScheduleDefinition, values: FormValues): Sche
     misfire: values.misfire as Misfire,
     misfires_max: values.misfire === "all" ? original.misfires_max : undefined,
     overlap: values.overlap as Overlap,
+    calendar: values.calendar,
+    when_closed: values.calendar ? (values.when_closed as WhenClosed) : undefined,
     message: undefined,
   };
 }
