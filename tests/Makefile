@@ -25,6 +25,9 @@ packages: setup-dist-test ## install the packages in a clean Debian system witho
 	$(MAKE) -C $(ROOT)/deploy packages
 	$(SUDO) env TOOLS_DIR=$(TOOLS_DIR) packages/run $(TARGET)/packages
 
+calendar-vectors: setup-calendar-vectors ## record what opening_hours and NumPy compute, for the tests of calendars
+	$(TOOLS_DIR)/calendar-vectors/bin/python calendar-rules/record
+
 cron-vectors: setup-cron-vectors ## record when robfig/cron, Spring and Quartz fire, for the tests of cron dialects
 	cron-dialects/record
 

@@ -1,6 +1,7 @@
 //! Examples of each rule. Unless stated, the calendar is open in Berlin from Monday to Friday, 09:00 to 17:00.
 
 mod model;
+mod vectors;
 
 use jiff::Timestamp;
 
