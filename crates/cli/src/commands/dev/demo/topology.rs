@@ -1,6 +1,6 @@
 //! The demo's queues, exchange, calendar and schedules.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use dwell_client::{
     Backoff, Binding, CalendarDefinition, Client, DateEntry, Error, ExchangeSettings, Overflow, QueueSettings,
@@ -13,6 +13,7 @@ use super::messages::{
     self, CAMPAIGNS, DEAD_WEBHOOKS, EVENTS_EXCHANGE, INVOICES, JOBS, ORDER_TIMEOUTS, REMINDERS, RENEWALS, TRIALS,
     WEBHOOK_ATTEMPTS_MAX, WEBHOOKS,
 };
+use crate::time::since_epoch_ms;
 
 const OFFICE: &str = "berlin-office";
 
@@ -38,7 +39,8 @@ const SCHEDULES: [(&str, &str, &str); 6] = [
 
 pub(super) async fn declare(client: &Client) -> Result<(), Error> {
     // With the year as its version, a declaration that is repeated after New Year does not conflict.
-    let year = u32::from(Offset::UTC.to_datetime(Timestamp::now()).year().unsigned_abs());
+    let now = Timestamp::from_millisecond(since_epoch_ms(SystemTime::now())).unwrap_or_default();
+    let year = u32::from(Offset::UTC.to_datetime(now).year().unsigned_abs());
     client.declare_calendar(OFFICE, office(year), year).await?;
 
     for (name, settings) in queues() {
