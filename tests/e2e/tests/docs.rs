@@ -155,6 +155,11 @@ async fn cron_examples_work() {
     check_page("docs/guides/cron.md").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn business_time_examples_work() {
+    check_page("docs/guides/business-time.md").await;
+}
+
 #[test]
 fn output_must_match_except_for_wildcards_and_spacing() {
     assert!(output_matches("q/... recalled", "q/17   recalled\n"));
