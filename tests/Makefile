@@ -31,6 +31,9 @@ calendar-vectors: setup-calendar-vectors ## record what opening_hours and NumPy 
 cron-vectors: setup-cron-vectors ## record when robfig/cron, Spring and Quartz fire, for the tests of cron dialects
 	cron-dialects/record
 
+holiday-vectors: setup-holiday-rules ## record how recurring-ical-events expands rules, for the tests of holiday files
+	$(TOOLS_DIR)/holiday-rules/bin/python holiday-rules/record
+
 deep: ## run what CI leaves out: fresh property cases and seeds, load tests, the fault harness, fuzzing, instruction counts
 	$(MAKE) -C $(ROOT) test PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) -C $(ROOT) test-cluster SELECTED='test(::deep::)'
