@@ -35,10 +35,6 @@ pub enum Command {
     /// Publish recurring messages, by cron expression or interval
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
-    /// Publish, reschedule and recall from PostgreSQL transactions
-    ///
-    /// Applies each committed row of the outbox table once. Additional relays for the same table stand by.
-    Outbox(outbox::OutboxArguments),
     /// Find messages by state, header, ID or due time, in one queue or in all
     ///
     /// Consumes nothing. With --header or --message-id-prefix, also shows the schedules that publish such messages.
@@ -67,6 +63,8 @@ pub enum Command {
     ///
     /// A message that a delayed exchange holds is recalled in its destination queue only if it has no other destination,
     /// and you may also recall in the holding queue, EXCHANGE@delayed. Otherwise, name the holding queue.
+    ///
+    /// To dead-letter messages instead, use `dwell expire`.
     #[command(visible_alias = "cancel", after_help = mutate::RECALL_EXIT_STATUS)]
     Recall(mutate::RecallArguments),
     /// Change the due time of messages
@@ -91,9 +89,6 @@ pub enum Command {
     /// `dwell retry`.
     #[command(after_help = mutate::RETRY_EXIT_STATUS)]
     Move(mutate::MoveArguments),
-    /// Expire messages now, which dead-letters or drops them
-    #[command(after_help = mutate::EXIT_STATUS)]
-    Expire(mutate::SelectorArguments),
     /// Declare queues, exchanges, bindings, policies, calendars and schedules from a file
     ///
     /// Creates what is missing and updates what differs. Raise the file's `version` with every change. The command is
@@ -150,6 +145,14 @@ pub enum Command {
     /// Import messages from JSON Lines, or definitions and messages from RabbitMQ
     #[command(subcommand)]
     Import(import::ImportCommand),
+    /// Expire messages now, which dead-letters or drops them
+    #[command(hide = true, after_help = mutate::EXIT_STATUS)]
+    Expire(mutate::SelectorArguments),
+    /// Publish, reschedule and recall from PostgreSQL transactions
+    ///
+    /// Applies each committed row of the outbox table once. Additional relays for the same table stand by.
+    #[command(hide = true)]
+    Outbox(outbox::OutboxArguments),
     /// Run a standalone AMQP 0-9-1 gateway for RabbitMQ clients
     ///
     /// Nodes can also accept AMQP connections directly; see `dwell server --amqp-address`.

@@ -6,16 +6,18 @@ use crate::arguments::GLOBAL_HEADING;
 
 /// Each heading with its commands.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Publish and consume", &["publish", "consume", "schedule", "outbox"]),
+    ("Publish and consume", &["publish", "consume", "schedule"]),
     ("Find and inspect messages", &["list", "get", "errors", "timeline"]),
-    ("Change messages", &["recall", "reschedule", "retry", "move", "expire"]),
-    ("Configure", &["apply", "queue", "exchange", "policy", "namespace", "user"]),
+    ("Change messages", &["recall", "reschedule", "retry", "move"]),
+    ("Configure", &["queue", "exchange", "policy", "namespace", "user"]),
     ("Run a cluster", &["dev", "server", "status", "cluster"]),
     ("Copy data", &["backup", "export", "import"]),
 ];
 
 /// The hidden commands that people run. The others are for deployments, packages and test fixtures.
-const TOOLS: &str = "Run `dwell help COMMAND` for details, also of the tools amqp, bench, completion and version.";
+const TOOLS: &str = "\
+Specialized commands: expire, outbox (PostgreSQL relay), amqp (gateway), bench, completion, version.
+Run `dwell help COMMAND` for details.";
 
 /// Returns the help template of `root`. It is needed because clap lists all subcommands under one heading.
 pub fn template(root: &Command) -> String {
