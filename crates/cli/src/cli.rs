@@ -5,7 +5,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, apply, backup, bench, cluster, completion, consume, dev, error_groups, exchange, get, import, list, man,
+    amqp, apply, backup, bench, calendar, cluster, completion, consume, dev, error_groups, exchange, get, import, list, man,
     mutate, namespace, outbox, pod, policy, publish, queue, schedule, server, test_server, timeline, transfer, user,
     version,
 };
@@ -35,6 +35,9 @@ pub enum Command {
     /// Publish recurring messages, by cron expression or interval
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
+    /// Define quiet hours, holidays and working days for messages, queues and schedules
+    #[command(subcommand)]
+    Calendar(calendar::CalendarCommand),
     /// Find messages by state, header, ID or due time, in one queue or in all
     ///
     /// Consumes nothing. With --header or --message-id-prefix, also shows the schedules that publish such messages.
@@ -219,6 +222,7 @@ pub async fn run(arguments: Arguments, command_line: fn() -> clap::Command) -> a
         Command::List(arguments) => Box::pin(list::run(global, arguments)),
         Command::Timeline(arguments) => Box::pin(timeline::run(global, arguments)),
         Command::Schedule(command) => Box::pin(schedule::run(global, command)),
+        Command::Calendar(command) => Box::pin(calendar::run(global, command)),
         Command::Version => return version::run(global.output),
         Command::Completion(arguments) => return completion::run(&arguments),
         Command::Man(arguments) => return man::run(&arguments, &command_line()),
@@ -291,6 +295,16 @@ mod tests {
         assert!(parse("exchange bind x q --key k.*").is_ok());
         assert!(parse("exchange bind x --to-exchange y").is_ok());
         assert!(parse("exchange bind x").is_err());
+    }
+
+    #[test]
+    fn calendar_commands_require_hours_or_a_name() {
+        assert!(parse("calendar declare c").is_err());
+        assert!(parse("calendar preview").is_err());
+        assert!(parse("calendar preview c --closed 2027-12-24").is_err());
+        assert!(parse("calendar preview c --working-days 1 --working-time 1h").is_err());
+        assert!(parse("calendar import f.ics").is_err());
+        assert!(parse("calendar import f.ics --dry-run --working-day x").is_err());
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod amqp;
 pub mod apply;
 pub mod backup;
 pub mod bench;
+pub mod calendar;
 pub mod cluster;
 pub mod completion;
 pub mod consume;

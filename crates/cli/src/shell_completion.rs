@@ -1,4 +1,4 @@
-//! Dynamic shell completion, including the names of queues, exchanges and schedules.
+//! Dynamic shell completion, including the names of queues, exchanges, schedules and calendars.
 
 use std::ffi::OsString;
 
@@ -34,6 +34,7 @@ fn argument_kind(argument: &str) -> Option<Kind> {
         }
         "namespace" => Some(Kind::Namespace),
         "schedule" => Some(Kind::Schedule),
+        "calendar" => Some(Kind::Calendar),
         _ => None,
     }
 }

@@ -7,6 +7,7 @@
 
 mod amqp;
 mod apply;
+mod calendar_commands;
 mod command_line;
 mod configuration;
 mod consumer_leases;

@@ -81,6 +81,9 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
         Reason::ScheduleNotFound => {
             "Run `dwell schedule list` to list schedules, or `dwell schedule declare SCHEDULE` to create one."
         }
+        Reason::CalendarNotFound => {
+            "Run `dwell calendar list` to list calendars, or `dwell calendar declare CALENDAR` to create one."
+        }
         Reason::UserNotFound => "Run `dwell user list` to list users, or `dwell user add NAME` to create one.",
         Reason::NamespaceConflict => {
             "View its settings with `dwell namespace describe`, or change its replicas with `dwell namespace update`."
@@ -96,6 +99,11 @@ fn for_reason(reason: Reason) -> Option<&'static str> {
             "View its definition with `dwell schedule describe`. Use the same definition, or change it with a \
              higher `--version`."
         }
+        Reason::CalendarConflict => {
+            "View its definition with `dwell calendar describe`. To change it, declare it with a higher --version. If \
+             an import failed, run it again."
+        }
+        Reason::CalendarInUse => "Run `dwell calendar describe CALENDAR` to see which queues and schedules use it.",
         Reason::UserExists => {
             "View the user with `dwell user list`. To make changes, use `dwell user set-password`, \
              `dwell user set-permissions` or `dwell user remove`."

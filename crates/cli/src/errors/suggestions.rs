@@ -20,6 +20,7 @@ pub enum Kind {
     Queue,
     Exchange,
     Schedule,
+    Calendar,
     User,
 }
 
@@ -52,6 +53,7 @@ fn missing(error: &Error) -> Option<(Kind, &str)> {
         ErrorReason::QueueNotFound => (Kind::Queue, "queue"),
         ErrorReason::ExchangeNotFound => (Kind::Exchange, "exchange"),
         ErrorReason::ScheduleNotFound => (Kind::Schedule, "schedule"),
+        ErrorReason::CalendarNotFound => (Kind::Calendar, "calendar"),
         ErrorReason::UserNotFound => (Kind::User, "user"),
         _ => return None,
     };
@@ -64,6 +66,7 @@ async fn list(client: &Client, kind: Kind) -> Result<Vec<String>, Error> {
         Kind::Queue => client.list_queues("").await?.into_iter().map(|queue| queue.name).collect(),
         Kind::Exchange => client.list_exchanges("").await?.into_iter().map(|exchange| exchange.name).collect(),
         Kind::Schedule => client.list_schedules("").await?.into_iter().map(|schedule| schedule.name).collect(),
+        Kind::Calendar => client.list_calendars("").await?.into_iter().map(|calendar| calendar.name).collect(),
         Kind::User => client.list_users().await?.into_iter().map(|user| user.name).collect(),
     })
 }

@@ -153,6 +153,28 @@ pub const EXAMPLES: &[Example] = &[
     ("Show the active time zone database", "dwell schedule time-zones show"),
     ("Load this machine's time zone database", "dwell schedule time-zones load /usr/share/zoneinfo"),
     ("Compile and load a source file", "dwell schedule time-zones load tzdata.zi"),
+    ("Define office hours", "dwell calendar declare office --time-zone Europe/Berlin --weekly mon-fri=09:00-17:00"),
+    ("Keep the nights quiet", "dwell calendar declare daytime --weekly mon-sun=08:00-21:00"),
+    (
+        "Add a break and a half day, and keep the imported holidays",
+        "dwell calendar declare office --time-zone Europe/Berlin --weekly mon-fri=09:00-17:00 \
+         --closed '2027-12-27..2027-12-30 Winter break' --date 2027-12-31=09:00-12:00 --keep-dates --version 2",
+    ),
+    ("See which dates a holiday file has", "dwell calendar import holidays.ics --dry-run"),
+    (
+        "Import only the public holidays",
+        "dwell calendar import holidays.ics --calendar office --include 'DESCRIPTION=^Public holiday'",
+    ),
+    (
+        "Import Chinese holidays with their make-up working days",
+        "dwell calendar import china.ics --calendar shanghai --working-day 补班 --working-hours 09:00-18:00",
+    ),
+    ("See when three working days are over", "dwell calendar preview office --working-days 3"),
+    ("See the openings for a recipient in Tokyo", "dwell calendar preview daytime --time-zone Asia/Tokyo"),
+    ("Try hours without creating a calendar", "dwell calendar preview --weekly mon-fri=09:00-17:00 --working-time 12h"),
+    ("List all calendars", "dwell calendar list"),
+    ("Show a calendar's dates, and what uses it", "dwell calendar describe office"),
+    ("Delete a calendar", "dwell calendar delete office"),
     ("Create a namespace with a quota", "dwell namespace create shop --replicas 3 --messages-max 1000000"),
     ("List all namespaces", "dwell namespace list"),
     ("Show a namespace's usage and quotas", "dwell namespace describe shop"),

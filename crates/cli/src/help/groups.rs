@@ -6,10 +6,10 @@ use crate::arguments::GLOBAL_HEADING;
 
 /// Each heading with its commands.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Publish and consume", &["publish", "consume", "schedule"]),
+    ("Publish and consume", &["publish", "consume", "schedule", "calendar"]),
     ("Find and inspect messages", &["list", "get", "errors", "timeline"]),
     ("Change messages", &["recall", "reschedule", "retry", "move"]),
-    ("Configure", &["queue", "exchange", "policy", "namespace", "user"]),
+    ("Configure", &["apply", "queue", "exchange", "policy", "namespace", "user"]),
     ("Run a cluster", &["dev", "server", "status", "cluster"]),
     ("Copy data", &["backup", "export", "import"]),
 ];
