@@ -3,7 +3,6 @@
 mod hours;
 mod dates;
 mod definition;
-mod json;
 mod render;
 mod preview;
 mod import;

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use dwell_client::{CalendarPreview, DueTime, Opening, PreviewCalendarRequest};
+use dwell_http::resources;
+use serde_json::json;
 
 use super::definition::DefinitionArguments;
-use super::json;
 use crate::arguments::{GlobalArguments, Time};
 use crate::output::{self, OutputFormat};
 use crate::time::{format_wall_time, parse_duration};
@@ -47,7 +48,7 @@ pub async fn run(global: &GlobalArguments, arguments: PreviewArguments) -> anyho
     let preview = global.client()?.preview_calendar(request).await?;
     match global.output {
         OutputFormat::Table => output::rows(&rows(&preview)),
-        OutputFormat::Json => output::line(json::preview(&preview)),
+        OutputFormat::Json => output::line(json!(resources::CalendarPreview::from(preview))),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Table and JSON output for calendars.
 
 use dwell_client::{Calendar, CalendarReport, DateEntry, Declared};
+use dwell_http::resources;
 use jiff::civil::Date;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::hours::{hours_text, weekday_name, weekly_text};
 use crate::output::{self, Listed, OutputFormat};
@@ -25,7 +26,7 @@ impl Listed<6> for Calendar {
     }
 
     fn to_json(&self) -> Value {
-        super::json::calendar(self)
+        json!(resources::Calendar::from(self.clone()))
     }
 }
 
@@ -54,7 +55,7 @@ pub fn print_declared(format: OutputFormat, calendar: &str, declared: &Declared)
 
 pub fn print_report(format: OutputFormat, report: &CalendarReport) -> anyhow::Result<()> {
     if format == OutputFormat::Json {
-        return output::line(super::json::report(report));
+        return output::line(json!(resources::CalendarDetails::from(report.clone())));
     }
 
     let calendar = report.calendar.clone().unwrap_or_default();

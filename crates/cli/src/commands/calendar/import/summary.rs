@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use dwell_client::{CalendarDefinition, DateEntry};
 use dwell_holidays::Skipped;
-use serde_json::Value;
+use dwell_http::resources;
+use serde_json::{Value, json};
 
 use super::entries::reason;
-use crate::commands::calendar::json::date_entry;
 use crate::commands::calendar::render::dates_table;
 use crate::output::{self, OutputFormat, add_fields, json_fields, plural};
 
@@ -94,8 +94,11 @@ impl Summary {
     }
 
     fn json(&self) -> Value {
+        let definition = CalendarDefinition { dates: self.dates.clone(), ..CalendarDefinition::default() };
+        let mut definition = json!(resources::CalendarDefinition::from(definition));
+
         let mut value = json_fields!(self => last_year_covered, dry_run);
-        value["dates"] = self.dates.iter().map(date_entry).collect();
+        value["dates"] = definition["dates"].take();
         value["skipped"] = self.skipped.iter().map(skipped_json).collect();
 
         if let Some(change) = &self.change {
