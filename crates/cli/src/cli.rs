@@ -5,9 +5,9 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, apply, backup, bench, calendar, cluster, completion, consume, dev, error_groups, exchange, get, import, list, man,
-    mutate, namespace, outbox, pod, policy, publish, queue, schedule, server, test_server, timeline, transfer, user,
-    version,
+    amqp, apply, backup, bench, calendar, cluster, completion, consume, dev, error_groups, exchange, get, import, list,
+    man, mutate, namespace, outbox, pod, policy, publish, queue, schedule, server, test_server, timeline, transfer,
+    user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
