@@ -196,12 +196,6 @@ impl ScheduleDefinition {
         self
     }
 
-    /// Sets the version of the declaration, which is 0 by default. Raise it whenever the definition changes.
-    pub fn version(mut self, version: u32) -> ScheduleDefinition {
-        self.version = version;
-        self
-    }
-
     /// Sets whether a declaration that creates or updates the schedule also pauses it. A declaration never resumes it.
     pub fn paused(mut self, paused: bool) -> ScheduleDefinition {
         self.paused = paused;
