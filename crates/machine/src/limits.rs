@@ -227,6 +227,11 @@ pub const INTERVAL_DAYS_MAX: u32 = 3650;
 pub const INTERVAL_MONTHS_MAX: u32 = 120;
 /// Maximum number of calendars per namespace. Calendars are held in memory.
 pub const CALENDARS_MAX: usize = 1000;
+/// Maximum number of queues that name one calendar. A change of the calendar adjusts all of them in one log entry.
+pub const CALENDAR_QUEUES_MAX: usize = 4000;
+/// Maximum number of schedules that name one calendar. A change of the calendar adjusts all of them in one log entry,
+/// and the search for each one's next due time can pass [`CLOSED_PERIODS_MAX`] closed periods.
+pub const CALENDAR_SCHEDULES_MAX: usize = 500;
 /// Maximum number of weekly periods per calendar.
 pub const WEEKLY_PERIODS_MAX: usize = 50;
 /// Maximum number of date entries per calendar.

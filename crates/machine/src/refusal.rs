@@ -173,6 +173,11 @@ pub enum Refusal {
     BadCalendar { field: String, problem: String },
     #[error("the namespace has reached its limit of {limit} calendars; delete a calendar first")]
     TooManyCalendars { limit: usize },
+    #[error(
+        "calendar `{calendar}` has no room for more {kind}: at most {limit} can use it, and one user's cannot outnumber \
+         the free places; declare a copy of the calendar, and use that"
+    )]
+    TooManyCalendarUsers { calendar: String, kind: &'static str, limit: usize },
     #[error("the namespace has reached its limit of {limit} queues")]
     TooManyQueues { limit: usize },
     #[error("the namespace has reached its limit of {limit} push queues; share a queue, or use another namespace")]

@@ -1,6 +1,6 @@
 //! Tests calendars as replicated state.
 
-use dwell_machine::limits::CALENDARS_MAX;
+use dwell_machine::limits::{CALENDAR_QUEUES_MAX, CALENDAR_SCHEDULES_MAX, CALENDARS_MAX};
 use dwell_machine::*;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -107,4 +107,66 @@ fn one_user_cannot_take_all_calendars() {
     let taken_over = DeclareCalendar { owner: "bob".into(), ..declaration("0", 2, &[2]) };
     run(store, Command::DeclareCalendar(Box::new(taken_over)));
     assert_eq!(run(store, declare("more", 0, &[1])), Reply::CalendarDeclared(CalendarOutcome::Created));
+}
+
+fn queue_of(owner: &str, name: &str, version: u32) -> Command {
+    let settings = QueueSettings { calendar: "office".into(), lease_timeout_ms: version.into(), ..Default::default() };
+    let queue = DeclareQueue { queue: name.into(), settings, version, owner: owner.into(), ..Default::default() };
+    Command::DeclareQueue(queue)
+}
+
+fn schedule_of(owner: &str, name: &str, version: u32) -> Command {
+    let definition = ScheduleDefinition {
+        recurrence: Recurrence { pattern: Some(Pattern::Cron(Cron::new("0 10 * * *", "America/Vancouver").unwrap())) },
+        calendar: "office".into(),
+        jitter_ms: version.into(),
+        ..Default::default()
+    };
+    let schedule =
+        DeclareSchedule { schedule: name.into(), definition, version, owner: owner.into(), ..Default::default() };
+    Command::DeclareSchedule(Box::new(schedule))
+}
+
+fn check_shared_limit(
+    kind: &'static str,
+    limit: usize,
+    user_of: fn(&str, &str, u32) -> Command,
+    delete_first: Command,
+) {
+    let store = &mut MemoryStore::default();
+    run(store, declare("office", 0, &[2]));
+    let mut machine = Machine::open(store).unwrap();
+    let mut is_refused = |command: Command| {
+        let reply = machine.apply(store, NOW_MS, vec![command]).unwrap().replies.remove(0);
+        let is_full = reply == Reply::Refused(Refusal::TooManyCalendarUsers { calendar: "office".into(), kind, limit });
+        assert!(is_full || !matches!(reply, Reply::Refused(_)), "{reply:?}");
+        is_full
+    };
+
+    for number in 0..limit / 2 {
+        assert!(!is_refused(user_of("eve", &number.to_string(), 1)));
+    }
+    assert!(is_refused(user_of("eve", "more", 1)));
+
+    for number in limit / 2..limit {
+        assert!(!is_refused(user_of("", &number.to_string(), 1)));
+    }
+    assert!(is_refused(user_of("", "more", 1)));
+    assert!(!is_refused(user_of("eve", "1", 2)), "an update needs no new place");
+
+    assert!(!is_refused(delete_first));
+    assert!(!is_refused(user_of("bob", "more", 1)));
+    assert!(matches!(run(store, user_of("", "last", 1)), Reply::Refused(Refusal::TooManyCalendarUsers { .. })));
+}
+
+#[test]
+fn a_calendar_has_a_limited_number_of_queues_and_no_user_can_take_all() {
+    let delete_first = Command::DeleteQueue(DeleteQueue { queue: "0".into(), ..Default::default() });
+    check_shared_limit("queues", CALENDAR_QUEUES_MAX, queue_of, delete_first);
+}
+
+#[test]
+fn a_calendar_has_a_limited_number_of_schedules_and_no_user_can_take_all() {
+    let delete_first = Command::DeleteSchedule(DeleteSchedule { schedule: "0".into() });
+    check_shared_limit("schedules", CALENDAR_SCHEDULES_MAX, schedule_of, delete_first);
 }

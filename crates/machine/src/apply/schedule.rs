@@ -4,6 +4,7 @@ pub(crate) mod firing;
 
 use std::cmp::Ordering;
 
+use super::calendar::check_new_schedule;
 use super::error::{ApplyError, ApplyResult};
 use super::publish::pushable;
 use super::step::Step;
@@ -99,7 +100,11 @@ fn check_definition(
     bytes_before: usize,
 ) -> Result<(), ApplyError> {
     let definition = &command.definition;
-    step.calendars.check_reference(&definition.calendar)?;
+    let existing = step.schedules.names().get(&command.schedule).map(|id| step.schedules[*id].row());
+    if existing.is_none_or(|row| row.definition.calendar != definition.calendar) {
+        check_new_schedule(step, &definition.calendar, &command.owner)?;
+    }
+
     let calendar = step.calendars.find(&definition.calendar).cloned().map(ScheduleCalendar::from);
     let timetable = parse_timetable(definition, step.tzdb.database(), calendar)?;
     let now_ms = step.clock.now_ms();
@@ -131,7 +136,7 @@ fn take_over(step: &mut Step<'_, impl Store>, id: u64, command: DeclareSchedule)
 
 /// Recomputes the next due times of the schedules whose calendars have changed.
 pub fn on_calendars_changed(step: &mut Step<'_, impl Store>, changed: &ChangedCalendars) {
-    let schedules = step.schedules.with_calendar(|name| changed.contains_key(name));
+    let schedules = changed.keys().flat_map(|name| step.schedules.with_calendar(name));
     let ids: Vec<u64> = schedules.map(|schedule| schedule.id).collect();
     for id in ids {
         if let Some(due_ms) = step.schedule_handler().switch_calendar(id) {

@@ -40,12 +40,13 @@ impl Machine {
 
     /// Returns up to `limit` queues and as many schedules that use a calendar, among those whose name `is_listed`.
     pub fn calendar_users(&self, calendar: &str, limit: usize, is_listed: impl Fn(&str) -> bool) -> CalendarUsers {
-        let queues = self.state.queues.with_calendar(|name| name == calendar).map(|queue| &queue.name);
-        let schedules =
-            self.state.schedules.with_calendar(|name| name == calendar).map(|schedule| &schedule.row().name);
-        CalendarUsers {
-            queues: queues.filter(|name| is_listed(name)).take(limit).cloned().collect(),
-            schedules: schedules.filter(|name| is_listed(name)).take(limit).cloned().collect(),
-        }
+        let listed = |mut names: Vec<&str>| -> Vec<String> {
+            names.sort_unstable();
+            names.into_iter().filter(|name| is_listed(name)).take(limit).map(str::to_owned).collect()
+        };
+
+        let queues = self.state.queues.with_calendar(calendar).map(|queue| queue.name.as_str());
+        let schedules = self.state.schedules.with_calendar(calendar).map(|schedule| schedule.row().name.as_str());
+        CalendarUsers { queues: listed(queues.collect()), schedules: listed(schedules.collect()) }
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct Queues {
     /// The queues that send their dead letters directly to another queue, as `(target queue name, source queue ID)`
     /// pairs.
     dead_letter_targets: BTreeSet<(String, u64)>,
+    /// A `(calendar, queue ID)` pair for each queue that has a calendar and is not deleted.
+    calendars: BTreeSet<(String, u64)>,
     /// The queues that have push settings and are not deleted.
     pushed: BTreeSet<u64>,
     /// The deleted queues whose data is ready to be cleaned up.
@@ -151,6 +153,7 @@ impl Queues {
         } else if !queue.deleted {
             self.by_name.insert(queue.name.clone(), id);
             self.dead_letter_targets.extend(dead_letter_target(&queue));
+            self.calendars.extend(calendar_entry(&queue));
         }
         self.by_id.insert(id, queue);
     }
@@ -158,7 +161,9 @@ impl Queues {
     /// Replaces a queue's own settings. The caller must then apply the policies to the queue again.
     pub fn update_settings(&mut self, id: u64, settings: QueueSettings) {
         self.remove_dead_letter_target(id);
+        self.unindex_calendar(id);
         self.modify(id).update_settings(settings);
+        self.calendars.extend(calendar_entry(&self.by_id[&id]));
         self.dead_letter_targets.extend(dead_letter_target(&self.by_id[&id]));
     }
 
@@ -169,9 +174,15 @@ impl Queues {
         self.dead_letter_targets.extend(dead_letter_target(&self.by_id[&id]));
     }
 
-    /// Returns the queues whose calendar `is_wanted`, in name order. Visits every queue.
-    pub fn with_calendar(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Queue> {
-        self.by_name.values().map(|id| &self[*id]).filter(move |queue| is_wanted(&queue.settings().calendar))
+    /// Returns the queues that name a calendar, in ID order.
+    pub fn with_calendar(&self, calendar: &str) -> impl Iterator<Item = &Queue> {
+        self.calendars.range((calendar.to_owned(), 0)..=(calendar.to_owned(), u64::MAX)).map(|(_, id)| &self[*id])
+    }
+
+    fn unindex_calendar(&mut self, id: u64) {
+        if let Some(entry) = calendar_entry(&self.by_id[&id]) {
+            self.calendars.remove(&entry);
+        }
     }
 
     /// Returns the IDs of the queues that have push settings.
@@ -195,6 +206,7 @@ impl Queues {
     pub fn mark_deleted(&mut self, id: u64) {
         self.modify(id).deleted = true;
         self.by_name.remove(&self.by_id[&id].name);
+        self.unindex_calendar(id);
         self.remove_dead_letter_target(id);
         self.set_behind(id, false);
         self.adjust_deferred(id, 0);
@@ -321,4 +333,10 @@ const READY_READS_MAX: usize = 100;
 fn dead_letter_target(queue: &Queue) -> Option<(String, u64)> {
     let dead_letter = queue.settings().dead_letter.as_ref().filter(|it| it.exchange.is_empty())?;
     Some((dead_letter.routing_key.clone().filter(|target| *target != queue.name)?, queue.id))
+}
+
+/// Returns a queue's entry in the index of calendars. No policy sets a calendar.
+fn calendar_entry(queue: &Queue) -> Option<(String, u64)> {
+    let calendar = &queue.own_settings().calendar;
+    (!calendar.is_empty()).then(|| (calendar.clone(), queue.id))
 }

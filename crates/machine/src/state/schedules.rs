@@ -34,6 +34,8 @@ pub(crate) struct Schedules {
     targets: TargetIndex,
     /// A `(message ID hash, schedule ID)` pair for each schedule whose run can be replaced in a delayed exchange.
     replaceable: BTreeSet<(u64, u64)>,
+    /// A `(calendar, schedule ID)` pair for each schedule that has a calendar.
+    calendars: BTreeSet<(String, u64)>,
     /// For each user, the schedules that are waiting to fire, as `(waiting since, schedule ID)`.
     pending: BTreeMap<String, BTreeSet<(u64, u64)>>,
     /// The entries of `targets` for the schedules that a suspension has paused.
@@ -95,10 +97,9 @@ impl Schedules {
         self.replaceable.range((hash, 0)..=(hash, u64::MAX)).map(|(_, id)| *id)
     }
 
-    /// Returns the schedules whose calendar `is_wanted`, in name order. Visits every schedule.
-    pub fn with_calendar(&self, is_wanted: impl Fn(&str) -> bool) -> impl Iterator<Item = &Schedule> {
-        let schedules = self.by_name.values().map(|id| &self[*id]);
-        schedules.filter(move |schedule| is_wanted(&schedule.row().definition.calendar))
+    /// Returns the schedules that name a calendar, in ID order.
+    pub fn with_calendar(&self, calendar: &str) -> impl Iterator<Item = &Schedule> {
+        self.calendars.range((calendar.to_owned(), 0)..=(calendar.to_owned(), u64::MAX)).map(|(_, id)| &self[*id])
     }
 
     pub fn has_pending(&self) -> bool {
@@ -175,6 +176,7 @@ impl Schedules {
         self.by_name.insert(schedule.row.name.clone(), id);
         self.targets.insert(target(&schedule));
         self.replaceable.extend(replaceable(&schedule));
+        self.calendars.extend(calendar_entry(&schedule));
         self.forbidden.extend(schedule.row.forbidden.then(|| target(&schedule)));
         self.by_id.insert(id, schedule);
         self.index_pending(id);
@@ -194,6 +196,9 @@ impl Schedules {
         self.targets.remove(&target(&schedule));
         if let Some(entry) = replaceable(&schedule) {
             self.replaceable.remove(&entry);
+        }
+        if let Some(entry) = calendar_entry(&schedule) {
+            self.calendars.remove(&entry);
         }
         Some(schedule)
     }
@@ -376,9 +381,10 @@ impl<S: Store> ScheduleHandler<'_, S> {
         let continuation = schedule.switch_calendar(compiled, self.clock.now_ms())?;
 
         // An unaffected schedule keeps its timer, its backoff and its place among the pending ones.
-        let next_ms = if schedule.row.paused { None } else { schedule.next_after(continuation.after_ms) };
+        let is_stopped = schedule.row.paused || schedule.row.suspension.is_some();
+        let next_ms = if is_stopped { None } else { schedule.next_after(continuation.after_ms) };
         if next_ms.unwrap_or(0) != planned_ms || schedule.row.held.len() != held_count {
-            self.plan(id, continuation.after_ms);
+            self.set_next_due(id, next_ms);
         } else if schedule.row.settled != settled {
             schedule.write(self.store);
         }
@@ -413,6 +419,11 @@ fn replaceable(schedule: &Schedule) -> Option<(u64, u64)> {
     let message_id = &definition.message.content.message_id;
     (definition.skip_overlapping && !definition.message.exchange.is_empty() && !message_id.is_empty())
         .then(|| (key::hash(message_id), schedule.id))
+}
+
+fn calendar_entry(schedule: &Schedule) -> Option<(String, u64)> {
+    let calendar = &schedule.row.definition.calendar;
+    (!calendar.is_empty()).then(|| (calendar.clone(), schedule.id))
 }
 
 fn target(schedule: &Schedule) -> (Option<String>, u64) {

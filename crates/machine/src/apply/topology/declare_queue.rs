@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use super::push::{self, Credentials};
 use super::{policy, queue_type};
+use crate::apply::calendar::check_new_queue;
 use crate::apply::error::ApplyResult;
 use crate::apply::message::{failed, gate, throttle};
 use crate::apply::step::Step;
@@ -62,7 +63,7 @@ pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue,
         return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
     }
     credentials.complete(&command.settings, None)?;
-    step.calendars.check_reference(&command.settings.calendar)?;
+    check_new_queue(step, &command.settings.calendar, &command.owner)?;
     let DeclareQueue { queue: name, settings, owner, declared_with, version, .. } = command;
     let account = step.quotas.account(&owner);
     step.quotas.check(&account, Resource::Queues, 1)?;
@@ -232,7 +233,9 @@ fn replace_settings(
 ) -> ApplyResult {
     settings.check_combination().map_err(Refusal::InvalidCombination)?;
     credentials.complete(&settings, Some(&step.queues[id]))?;
-    step.calendars.check_reference(&settings.calendar)?;
+    if settings.calendar != step.queues[id].own_settings().calendar {
+        check_new_queue(step, &settings.calendar, step.queues[id].owner.name())?;
+    }
     let withholds = settings.paused || settings.paused_until_ms > 0 || !settings.calendar.is_empty();
     if withholds && step.queues[id].kind() == QueueKind::Holding {
         return Err(Refusal::HoldingQueuePaused { queue: step.queues[id].name.clone() }.into());

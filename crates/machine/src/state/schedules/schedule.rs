@@ -377,9 +377,9 @@ impl Schedule {
     /// merge with another firing under either timetable. Returns the first due time that exceeds the limit.
     fn hold_moved(&mut self, old: &Timetable, new: &Timetable, after_ms: u64, now_ms: u64) -> Option<u64> {
         for (old_ms, due_ms) in old.moved_into_the_past(new, after_ms) {
-            let has_left = self.is_due_at(old, old_ms) && !self.is_due_at(new, old_ms);
-            let has_arrived = self.is_due_at(new, due_ms) && !self.is_due_at(old, due_ms);
-            if !has_left || !has_arrived || self.row.held.iter().any(|held| held.due_ms == due_ms) {
+            let has_left = || !self.is_due_at(new, old_ms) && self.is_due_at(old, old_ms);
+            let has_arrived = || !self.is_due_at(old, due_ms) && self.is_due_at(new, due_ms);
+            if self.row.held.iter().any(|held| held.due_ms == due_ms) || !has_left() || !has_arrived() {
                 continue;
             }
 

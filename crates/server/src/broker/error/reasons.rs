@@ -80,6 +80,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::FileTooLarge { .. }
         | Refusal::TooManySchedules { .. }
         | Refusal::TooManyCalendars { .. }
+        | Refusal::TooManyCalendarUsers { .. }
         | Refusal::TooManyConsumers { .. }
         | Refusal::TooManyLeases { .. }
         | Refusal::DefinitionsTooLarge { .. }
