@@ -79,7 +79,8 @@ enum Work {
     Routing(usize),
     /// A command that mutates the messages with one ID.
     ById,
-    /// A command that scans one batch of messages or schedules. It is assumed to have the maximum cost.
+    /// A command that scans one batch of messages or schedules, or a calendar's closed periods. It is assumed to have
+    /// the maximum cost.
     Step,
 }
 
@@ -275,7 +276,11 @@ impl Work {
             // The command may fire the schedule, which routes one message.
             Command::ControlSchedule(_) => Work::Routing(1),
             Command::MutateById(_) => Work::ById,
-            Command::MutateMatching(_) | Command::MoveMatching(_) | Command::FireSchedules(_) => Work::Step,
+            Command::MutateMatching(_)
+            | Command::MoveMatching(_)
+            | Command::FireSchedules(_)
+            | Command::DeclareCalendar(_) => Work::Step,
+            Command::DeclareSchedule(declare) if !declare.definition.calendar.is_empty() => Work::Step,
             _ => Work::Plain,
         }
     }
@@ -283,7 +288,7 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
-    use dwell_machine::{MutateById, MutateMatching, Publish, PublishMessage, Refusal};
+    use dwell_machine::{DeclareSchedule, MutateById, MutateMatching, Publish, PublishMessage, Refusal};
     use dwell_pools::Shares;
     use tokio::sync::oneshot;
 
@@ -354,6 +359,22 @@ mod tests {
         fair_queue.round(None);
         fair_queue.submit("eve", 1000, &Command::MutateById(MutateById::default()));
         assert_eq!([100, ROUTING_COST_MAX, 100].map(|cost| fair_queue.round(Some(cost))), [1, 64, 1]);
+    }
+
+    #[test]
+    fn declarations_that_search_a_calendar_run_one_at_a_time() {
+        let schedule = |calendar: &str| {
+            let mut declare = DeclareSchedule::default();
+            declare.definition.calendar = calendar.into();
+            Command::DeclareSchedule(Box::new(declare))
+        };
+
+        let calendar = Command::DeclareCalendar(Box::default());
+        for (command, together) in [(calendar, 1), (schedule("office"), 1), (schedule(""), 10)] {
+            let mut fair_queue = FairQueue::default();
+            fair_queue.submit("eve", 10, &command);
+            assert_eq!(fair_queue.round(Some(0)), together);
+        }
     }
 
     #[test]
