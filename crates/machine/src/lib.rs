@@ -91,7 +91,7 @@ pub use record::{
 };
 pub use recurrence::description::describe_schedule;
 pub use recurrence::periods::{CalendarUnit, Periods, PeriodsError};
-pub use recurrence::{ScheduleCalendar, meets_transition, preview};
+pub use recurrence::{ScheduleCalendar, check_calendar_zone, meets_transition, preview};
 pub use refusal::Refusal;
 pub use reply::{
     Applied, BulkCounts, CalendarOutcome, OriginalState, PublishResult, Released, Reply, RoutedCopy, ScanStart,

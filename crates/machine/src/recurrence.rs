@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::calendar::Calendar;
-use crate::command::{Cron, Recurrence, ScheduleDefinition, WhenClosed};
+use crate::command::{Cron, Pattern, Recurrence, ScheduleDefinition, WhenClosed};
 use crate::cron::{RecurrenceError, parse_times};
 use crate::limits::{FIRINGS_STEP_MAX, SET_TIME_MS_MAX};
 use crate::record::SettledRecord;
@@ -186,6 +186,17 @@ pub fn parse_timetable(
     Ok(Timetable { calendar, when_closed: definition.when_closed(), ..timetable })
 }
 
+/// Checks that a schedule whose occurrences move repeats in `time_zone`, which is that of its calendar. On any other
+/// clock, a transition during the days off would put a moved occurrence an hour from the working day's own.
+pub fn check_calendar_zone(definition: &ScheduleDefinition, time_zone: &str) -> Result<(), Refusal> {
+    let repeats = !matches!(definition.recurrence.pattern, Some(Pattern::Dates(_)));
+    if repeats && definition.moves_occurrences() && definition.recurrence.time_zone() != Some(time_zone) {
+        let calendar = definition.calendar.clone();
+        return Err(Refusal::ScheduleInOtherZone { calendar, time_zone: time_zone.to_owned() });
+    }
+    Ok(())
+}
+
 /// Returns a schedule's first `limit` due times after `after_ms`, using the given time zone database and
 /// calendar. The result has at most `firings_max` entries if the definition sets that limit.
 pub fn preview(
@@ -208,7 +219,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::command::{Dates, Interval, Pattern};
+    use crate::command::{Dates, Interval};
     use crate::cron::expression::GRAMMAR;
     use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
 

@@ -142,6 +142,11 @@ pub enum Refusal {
          zones, or choose another `when_closed`"
     )]
     ScheduleNeverOpen { calendar: String },
+    #[error(
+        "a schedule that moves to a working day of calendar `{calendar}` must repeat in its time zone, or it could fire \
+         twice after a change of the clocks; use a cron expression, or an interval of days or months, in `{time_zone}`"
+    )]
+    ScheduleInOtherZone { calendar: String, time_zone: String },
     #[error("schedule `{schedule}` has changed since it was read; read it again and repeat the change")]
     ScheduleChanged { schedule: String },
     #[error("schedule `{schedule}` is suspended, because {}", .suspension.explain(WorkKind::Schedule, .owner))]
@@ -169,6 +174,11 @@ pub enum Refusal {
          them first"
     )]
     CalendarInUse { calendar: String, queues: usize, schedules: usize },
+    #[error(
+        "cannot change the time zone of calendar `{calendar}`: {schedules} schedule(s) move to its working days in the \
+         current one; declare another calendar, and change them to use it"
+    )]
+    CalendarZoneInUse { calendar: String, schedules: usize },
     #[error("`{field}` {problem}")]
     BadCalendar { field: String, problem: String },
     #[error("the namespace has reached its limit of {limit} calendars; delete a calendar first")]

@@ -38,6 +38,10 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareCalendar) -> App
 
     let compiled = Calendar::new(&definition, step.tzdb.database())
         .map_err(|InvalidCalendar { field, problem }| Refusal::BadCalendar { field, problem })?;
+    if before.is_some_and(|before| before.definition.time_zone != definition.time_zone) {
+        check_zone_change(step, &name)?;
+    }
+
     let updated_at_ms = step.clock.now_ms();
     let created_at_ms = before.map_or(updated_at_ms, |before| before.created_at_ms);
     let record = CalendarRecord { name: name.clone(), definition, version, owner, created_at_ms, updated_at_ms };
@@ -51,6 +55,16 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareCalendar) -> App
         on_changed(step, &ChangedCalendars::from([(name, existing.compiled)]))?;
     }
     Ok(Reply::CalendarDeclared(CalendarOutcome::Updated))
+}
+
+/// Checks that no schedule depends on a calendar's time zone. See [`crate::check_calendar_zone`].
+fn check_zone_change(step: &Step<'_, impl Store>, calendar: &str) -> Result<(), Refusal> {
+    let users = step.schedules.with_calendar(calendar);
+    let schedules = users.filter(|schedule| schedule.row().definition.moves_occurrences()).count();
+    if schedules > 0 {
+        return Err(Refusal::CalendarZoneInUse { calendar: calendar.to_owned(), schedules });
+    }
+    Ok(())
 }
 
 /// Checks that the declaring user has room for a calendar that replaces `before`.

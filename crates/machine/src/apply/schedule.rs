@@ -11,7 +11,7 @@ use super::step::Step;
 use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, Owner, ScheduleControl, Suspension};
 use crate::effect::Effect;
 use crate::record::FiringRecord;
-use crate::recurrence::{ScheduleCalendar, has_skippable_occurrence, next_due, parse_timetable};
+use crate::recurrence::{ScheduleCalendar, check_calendar_zone, has_skippable_occurrence, next_due, parse_timetable};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::state::{ChangedCalendars, Counter, Resource};
@@ -107,6 +107,10 @@ fn check_definition(
 
     let calendar = step.calendars.find(&definition.calendar).cloned().map(ScheduleCalendar::from);
     let timetable = parse_timetable(definition, step.tzdb.database(), calendar)?;
+    if let Some(stored) = step.calendars.by_name().get(&definition.calendar) {
+        check_calendar_zone(definition, &stored.record.definition.time_zone)?;
+    }
+
     let now_ms = step.clock.now_ms();
     if has_skippable_occurrence(definition, &timetable, now_ms) && next_due(definition, &timetable, now_ms).is_none() {
         return Err(Refusal::ScheduleNeverOpen { calendar: definition.calendar.clone() }.into());

@@ -241,6 +241,11 @@ impl ScheduleDefinition {
             && self.recurrence.is_equivalent(&other.recurrence)
     }
 
+    /// Returns whether a calendar moves the occurrences on its days off to working days.
+    pub(crate) fn moves_occurrences(&self) -> bool {
+        matches!(self.when_closed(), WhenClosed::NextDay | WhenClosed::PreviousDay)
+    }
+
     /// Estimates the definition's memory use in bytes, excluding the fixed overhead.
     pub fn memory_bytes(&self) -> usize {
         let dates = match &self.recurrence.pattern {

@@ -71,6 +71,32 @@ fn a_schedule_that_its_calendar_never_lets_fire_is_refused() {
     assert_eq!(node.machine.apply(&mut node.store, START_MS, commands).unwrap().replies, [refused.clone(), refused]);
 }
 
+/// In Berlin, 08:00 UTC is 09:00 on the Saturday before summer time, but 10:00 on the Monday to which it would move.
+#[test]
+fn a_schedule_that_moves_must_repeat_in_the_zone_of_its_calendar() {
+    let zone = "Europe/Berlin";
+    let daily = cron("0 9 * * *", zone, WhenClosed::NextDay);
+    let mut node = Node::with_calendar(office(zone, &[]), &daily);
+
+    let interval = ScheduleDefinition { recurrence: every(DAY_MS).recurrence, ..daily.clone() };
+    let moved =
+        DeclareCalendar { calendar: "office".into(), definition: office("UTC", &[]), version: 1, owner: String::new() };
+    let commands = vec![
+        declare(&cron("0 8 * * *", "UTC", WhenClosed::NextDay)),
+        declare(&cron("0 8 * * *", "UTC", WhenClosed::PreviousDay)),
+        declare(&interval),
+        Command::DeclareCalendar(Box::new(moved)),
+    ];
+    let refused = Reply::Refused(Refusal::ScheduleInOtherZone { calendar: "office".into(), time_zone: zone.into() });
+    let in_use = Reply::Refused(Refusal::CalendarZoneInUse { calendar: "office".into(), schedules: 1 });
+    let replies = node.machine.apply(&mut node.store, START_MS, commands).unwrap().replies;
+    assert_eq!(replies, [refused.clone(), refused.clone(), refused, in_use]);
+
+    let recurrence = Recurrence { pattern: Some(Pattern::Dates(Dates { at_ms: vec![december(5, 8)] })) };
+    node.apply(declare(&ScheduleDefinition { recurrence, ..daily }));
+    assert_eq!(node.view().next_due_ms, december(7, 8));
+}
+
 #[test]
 fn closing_a_date_fires_an_occurrence_that_moves_into_the_past_unless_it_merges() {
     for (expression, expected) in

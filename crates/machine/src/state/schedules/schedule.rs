@@ -325,7 +325,7 @@ impl Schedule {
         let new = old.with_calendar(ScheduleCalendar { compiled: Arc::clone(compiled), settled: self.row.settled });
         let mut continuation = self.continuation(&old, &new, now_ms);
 
-        if self.has_lost_last_due_time(&new) {
+        if self.row.definition.moves_occurrences() && self.has_lost_last_due_time(&new) {
             self.row.settled = old.settled_at(continuation.after_ms);
         }
         let new = new.with_calendar(ScheduleCalendar { compiled: Arc::clone(compiled), settled: self.row.settled });

@@ -26,7 +26,9 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::NoDueTime { calendar, .. } | Refusal::ExpiresBeforeDue { calendar, .. } => {
             new(Reason::InvalidRequest).with("calendar", calendar)
         }
-        Refusal::CalendarInUse { calendar, .. } => new(Reason::CalendarInUse).with("calendar", calendar),
+        Refusal::CalendarInUse { calendar, .. } | Refusal::CalendarZoneInUse { calendar, .. } => {
+            new(Reason::CalendarInUse).with("calendar", calendar)
+        }
         Refusal::CalendarDiffers { calendar, field, version } => {
             new(Reason::CalendarConflict).with("calendar", calendar).with("field", field).with("version", version)
         }
@@ -67,6 +69,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::BadTimeZones { .. }
         | Refusal::InvalidWeight { .. }
         | Refusal::ScheduleNeverOpen { .. }
+        | Refusal::ScheduleInOtherZone { .. }
         | Refusal::BadRecurrence { .. } => new(Reason::InvalidRequest),
         Refusal::QueueFull { queue } => new(Reason::QueueFull).with("queue", queue),
         Refusal::TooManyQueues { .. }

@@ -282,6 +282,7 @@ impl SchedulesHandler {
         let name = definition.calendar.clone();
         let stored = self.executor.group().read(consistency, move |machine| machine.calendar(&name).cloned()).await?;
         let stored = stored.ok_or_else(|| Refusal::CalendarNotFound { calendar: definition.calendar.clone() })?;
+        dwell_machine::check_calendar_zone(definition, &stored.record.definition.time_zone)?;
         Ok(Some(stored.compiled.into()))
     }
 
