@@ -132,6 +132,22 @@ fn a_schedule_outlives_a_calendar_that_closes_all_its_times() {
     assert_eq!(node.view().next_due_ms, december(15, 10));
 }
 
+#[test]
+fn schedules_whose_times_are_all_closed_take_turns_to_search_again() {
+    let definition = cron("0 10 * * *", "UTC", WhenClosed::Skip);
+    let mut node = Node::with_calendar(office("UTC", &[]), &definition);
+    let second = DeclareSchedule { schedule: "second".into(), definition, ..Default::default() };
+    node.apply(Command::DeclareSchedule(Box::new(second)));
+    node.set_calendar(office("Asia/Tokyo", &[]));
+
+    node.advance(SCHEDULE_KEPT_MS + DAY_MS);
+    assert_eq!(node.machine.schedules_pending(), 1);
+
+    node.apply(Command::FireSchedules(FireSchedules::default()));
+    assert_eq!(node.machine.schedules_pending(), 0);
+    assert!(node.machine.schedule("second", 0).unwrap().is_dormant);
+}
+
 /// Vancouver's offset in December is UTC-8 in the original database, and UTC-7 in the bundled one.
 #[test]
 fn a_tzdb_update_applies_to_the_calendar_and_keeps_a_moved_local_time() {

@@ -43,7 +43,8 @@ enum Attempt {
 pub fn on_timer(step: &mut Step<'_, impl Store>, id: u64, at_ms: u64) -> StoreResult<()> {
     let Some(schedule) = step.schedules.by_id().get(&id) else { return Ok(()) };
     let must_wait = step.schedules.has_pending() || step.budget.firings >= FIRINGS_COST_MAX;
-    if schedule.is_finished() || !must_wait && storage_limits::allow_firing(step.meta, step.queues) {
+    let is_over = schedule.is_finished() && !schedule.is_dormant(step.clock.now_ms());
+    if is_over || !must_wait && storage_limits::allow_firing(step.meta, step.queues) {
         return fire_and_charge(step, id);
     }
     step.schedules.defer(step.store, id, at_ms);
@@ -79,6 +80,8 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
     let now_ms = step.clock.now_ms();
     let schedule = step.schedules.activate(step.clock, id);
     if schedule.is_dormant(now_ms) {
+        // A search that finds nothing is the longest one, and costs more than a whole batch of firings.
+        step.budget.charge_background(FIRINGS_COST_MAX, 0, 0);
         step.schedule_handler().plan(id, now_ms);
         return Ok(());
     }
