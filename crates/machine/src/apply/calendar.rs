@@ -8,7 +8,6 @@ use super::schedule;
 use super::step::Step;
 use crate::calendar::{Calendar, InvalidCalendar};
 use crate::command::{DeclareCalendar, DeleteCalendar};
-use crate::limits::{CALENDAR_QUEUES_MAX, CALENDAR_SCHEDULES_MAX};
 use crate::record::CalendarRecord;
 use crate::refusal::Refusal;
 use crate::reply::{CalendarOutcome, Reply};
@@ -81,41 +80,6 @@ fn check_quotas(
     let own = before.filter(|before| before.owner == after.owner);
     let bytes_before = own.map_or(0, |before| before.definition.memory_bytes());
     step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, after.definition.memory_bytes())
-}
-
-/// Checks that a calendar exists and has room for another queue of `owner`, unless the name is empty.
-pub fn check_new_queue(step: &Step<'_, impl Store>, calendar: &str, owner: &str) -> Result<(), Refusal> {
-    step.calendars.check_reference(calendar)?;
-    let owners = step.queues.with_calendar(calendar).map(|queue| queue.owner.name());
-    check_room(calendar, "queues", CALENDAR_QUEUES_MAX, owners, owner)
-}
-
-/// Like [`check_new_queue`], but for a schedule.
-pub fn check_new_schedule(step: &Step<'_, impl Store>, calendar: &str, owner: &str) -> Result<(), Refusal> {
-    step.calendars.check_reference(calendar)?;
-    let owners = step.schedules.with_calendar(calendar).map(|schedule| schedule.row().owner.as_str());
-    check_room(calendar, "schedules", CALENDAR_SCHEDULES_MAX, owners, owner)
-}
-
-/// Anyone can use a calendar, so its limits are shared like those of a namespace: no user gets more than remains free.
-fn check_room<'a>(
-    calendar: &str,
-    kind: &'static str,
-    limit: usize,
-    owners: impl Iterator<Item = &'a str>,
-    owner: &str,
-) -> Result<(), Refusal> {
-    let mut left = limit;
-    let mut own = 0;
-    for other in owners {
-        left = left.saturating_sub(1);
-        own += usize::from(!owner.is_empty() && other == owner);
-    }
-
-    if own >= left {
-        return Err(Refusal::TooManyCalendarUsers { calendar: calendar.to_owned(), kind, limit });
-    }
-    Ok(())
 }
 
 /// Deletes a calendar that no queue or schedule names.

@@ -4,12 +4,12 @@ pub(crate) mod firing;
 
 use std::cmp::Ordering;
 
-use super::calendar::check_new_schedule;
 use super::error::{ApplyError, ApplyResult};
 use super::publish::pushable;
 use super::step::Step;
 use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, Owner, ScheduleControl, Suspension};
 use crate::effect::Effect;
+use crate::limits::CALENDAR_SCHEDULES_MAX;
 use crate::record::FiringRecord;
 use crate::recurrence::{ScheduleCalendar, check_calendar_zone, has_skippable_occurrence, next_due, parse_timetable};
 use crate::refusal::Refusal;
@@ -102,7 +102,14 @@ fn check_definition(
     let definition = &command.definition;
     let existing = step.schedules.names().get(&command.schedule).map(|id| step.schedules[*id].row());
     if existing.is_none_or(|row| row.definition.calendar != definition.calendar) {
-        check_new_schedule(step, &definition.calendar, &command.owner)?;
+        let owners = step.schedules.with_calendar(&definition.calendar).map(|schedule| schedule.row().owner.as_str());
+        step.calendars.check_new_user(
+            &definition.calendar,
+            "schedules",
+            CALENDAR_SCHEDULES_MAX,
+            owners,
+            &command.owner,
+        )?;
     }
 
     let calendar = step.calendars.find(&definition.calendar).cloned().map(ScheduleCalendar::from);

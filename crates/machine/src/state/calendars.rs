@@ -55,9 +55,34 @@ impl Calendars {
         self.find(name).ok_or_else(|| Refusal::CalendarNotFound { calendar: name.to_owned() })
     }
 
-    /// Checks that the calendar of a queue or a schedule exists, unless the name is empty.
-    pub fn check_reference(&self, name: &str) -> Result<(), Refusal> {
-        if name.is_empty() { Ok(()) } else { self.resolve(name).map(drop) }
+    /// Checks that a calendar exists and has room for another queue or schedule of `owner`, unless the name is empty.
+    /// `owners` has the owner of each existing one of that `kind`.
+    ///
+    /// Anyone can use a calendar, so `limit` is shared like those of a namespace: no user gets more than remains free.
+    pub fn check_new_user<'a>(
+        &self,
+        name: &str,
+        kind: &'static str,
+        limit: usize,
+        owners: impl Iterator<Item = &'a str>,
+        owner: &str,
+    ) -> Result<(), Refusal> {
+        if name.is_empty() {
+            return Ok(());
+        }
+        self.resolve(name)?;
+
+        let mut left = limit;
+        let mut own = 0;
+        for other in owners {
+            left = left.saturating_sub(1);
+            own += usize::from(!owner.is_empty() && other == owner);
+        }
+
+        if own >= left {
+            return Err(Refusal::TooManyCalendarUsers { calendar: name.to_owned(), kind, limit });
+        }
+        Ok(())
     }
 
     /// Returns the due time of a message that would be due at `requested_ms` without its calendar.

@@ -4,12 +4,12 @@ use std::cmp::Ordering;
 
 use super::push::{self, Credentials};
 use super::{policy, queue_type};
-use crate::apply::calendar::check_new_queue;
 use crate::apply::error::ApplyResult;
 use crate::apply::message::{failed, gate, throttle};
 use crate::apply::step::Step;
 use crate::command::{DeclareAction, DeclareQueue, HOLDING_QUEUE_SUFFIX, QueueSettings, UpdateQueue};
 use crate::effect::Effect;
+use crate::limits::CALENDAR_QUEUES_MAX;
 use crate::record::{HistoryRecord, QueueKind, QueueRecord};
 use crate::refusal::Refusal;
 use crate::reply::{Reply, SettingDifference};
@@ -63,7 +63,7 @@ pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue,
         return Ok(Reply::DeclarationForbidden(DeclareAction::Create));
     }
     credentials.complete(&command.settings, None)?;
-    check_new_queue(step, &command.settings.calendar, &command.owner)?;
+    check_calendar(step, &command.settings.calendar, &command.owner)?;
     let DeclareQueue { queue: name, settings, owner, declared_with, version, .. } = command;
     let account = step.quotas.account(&owner);
     step.quotas.check(&account, Resource::Queues, 1)?;
@@ -89,6 +89,12 @@ pub(super) fn create(step: &mut Step<'_, impl Store>, mut command: DeclareQueue,
     push::update(step, id, None, credentials);
     refresh(step, id);
     Ok(Reply::QueueDeclared { created: true })
+}
+
+/// Checks that a calendar exists and has room for another queue of `owner`, unless the name is empty.
+fn check_calendar(step: &Step<'_, impl Store>, calendar: &str, owner: &str) -> Result<(), Refusal> {
+    let owners = step.queues.with_calendar(calendar).map(|queue| queue.owner.name());
+    step.calendars.check_new_user(calendar, "queues", CALENDAR_QUEUES_MAX, owners, owner)
 }
 
 /// Applies the current policies to a queue, and restarts its idle timer.
@@ -234,7 +240,7 @@ fn replace_settings(
     settings.check_combination().map_err(Refusal::InvalidCombination)?;
     credentials.complete(&settings, Some(&step.queues[id]))?;
     if settings.calendar != step.queues[id].own_settings().calendar {
-        check_new_queue(step, &settings.calendar, step.queues[id].owner.name())?;
+        check_calendar(step, &settings.calendar, step.queues[id].owner.name())?;
     }
     let withholds = settings.paused || settings.paused_until_ms > 0 || !settings.calendar.is_empty();
     if withholds && step.queues[id].kind() == QueueKind::Holding {
