@@ -9,6 +9,7 @@ pub(crate) mod meta;
 mod user_quotas;
 pub(crate) mod calendars;
 mod opening_hours;
+mod stall_time;
 pub(crate) mod shared_bodies;
 mod index_head;
 mod leases;

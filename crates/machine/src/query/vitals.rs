@@ -37,23 +37,23 @@ pub struct Vitals {
     pub is_closed: bool,
     /// The time at which a paused or closed queue will deliver again, if that is known.
     pub opens_at_ms: Option<u64>,
-    /// The time at which the queue last opened or was resumed, or 0.
-    pub opened_at_ms: u64,
     /// The end of the last [pause](crate::HoldPush) that the queue's push endpoint has asked for, or 0.
     pub push_held_until_ms: u64,
     /// The current message counts.
     pub counts: Counts,
     /// The cumulative counters.
     pub totals: Totals,
-    /// The due time of the oldest waiting message, even if its group holds it back, or `opened_at_ms` if that is later.
-    /// It is `None` while the queue itself is paused or closed.
+    /// The due time of the oldest waiting message, even if its group holds it back, or the queue's last opening or
+    /// resume if that is later. It is `None` while the queue itself is paused or closed.
     pub waiting_since_ms: Option<u64>,
+    /// The part of this message's wait before `waiting_since_ms` that counts toward `stalled_after_ms`.
+    pub waited_earlier_ms: u64,
     /// The reason that this message waits. See [`VitalsScan::finds_obstacles`].
     pub obstacle: Option<Obstacle>,
     /// The time within which a due message must succeed.
     pub stalled_after_ms: u64,
-    /// The time since which the oldest leased message has been pending, or `opened_at_ms` if that is later. See
-    /// [`VitalsScan::finds_obstacles`].
+    /// The time since which the oldest leased message has been pending, advanced by the closed time that does not count.
+    /// See [`VitalsScan::finds_obstacles`].
     pub running_since_ms: Option<u64>,
     /// The number of messages that were requeued for an attempt later than `stalled_after_ms` allows.
     pub stalled_retries: u64,
@@ -215,11 +215,11 @@ impl<S: StoreRead> Probe<'_, S> {
             is_paused: withholding == Some(Obstacle::Paused) || self.machine.is_paused(),
             is_closed: withholding == Some(Obstacle::Closed) && !self.machine.is_paused(),
             opens_at_ms: has_opening.then(next_opening).flatten(),
-            opened_at_ms: queue.opened_at_ms(),
             push_held_until_ms: queue.push_record().map_or(0, |push| push.held_until_ms),
             counts: queue.counts(),
             totals: queue.totals,
             waiting_since_ms: due_at_ms.and_then(|due_at_ms| queue.waiting_since_ms(clock, due_at_ms)),
+            waited_earlier_ms: due_at_ms.map_or(0, |due_at_ms| queue.pending_earlier_ms(due_at_ms)),
             obstacle: self.machine.is_paused().then_some(Obstacle::NamespacePaused).or(obstacle),
             stalled_after_ms,
             running_since_ms,
@@ -233,7 +233,8 @@ impl<S: StoreRead> Probe<'_, S> {
 
     fn running_since_ms(&mut self, queue: &Queue) -> Option<u64> {
         self.reads += queue.leases.count().min(LEASES_EXAMINED_MAX as u64) / LEASES_PER_READ;
-        queue.leases.pending_since_ms(LEASES_EXAMINED_MAX).map(|since_ms| since_ms.max(queue.opened_at_ms()))
+        let since_ms = queue.leases.pending_since_ms(LEASES_EXAMINED_MAX)?;
+        Some(since_ms.max(queue.opened_at_ms()).saturating_sub(queue.pending_earlier_ms(since_ms)))
     }
 
     fn obstacle(&mut self, queue: &Queue, oldest: Position, ticket: &Ticket) -> StoreResult<Obstacle> {

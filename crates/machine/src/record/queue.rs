@@ -398,6 +398,12 @@ pub(crate) struct GateRecord {
     /// The time at which the queue last opened or was resumed, or 0.
     #[prost(uint64, tag = "3")]
     pub opened_at_ms: u64,
+    /// The start of the last open period that has ended. It is 0 if there is none, or if the queue was created in it.
+    #[prost(uint64, tag = "4")]
+    pub last_start_ms: u64,
+    /// The end of that period, or 0.
+    #[prost(uint64, tag = "5")]
+    pub last_end_ms: u64,
 }
 
 impl GateRecord {

@@ -15,7 +15,9 @@ pub(crate) mod ordering_groups;
 
 use bytes::Bytes;
 
+use super::calendars::Calendars;
 use super::clock::Clock;
+use super::stall_time::StallTime;
 use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, PUSH_QUEUE_HEADER, QueueSettings, has_push_headers};
@@ -416,13 +418,26 @@ impl Queue {
     }
 
     /// Records that a message that was due at `due_at_ms` has not succeeded, and can run again at `retry_at_ms`.
-    pub fn track_retry(&mut self, ticket: &mut Ticket, due_at_ms: u64, retry_at_ms: u64) {
+    pub fn track_retry(
+        &mut self,
+        ticket: &mut Ticket,
+        calendars: &Calendars,
+        clock: &Clock,
+        due_at_ms: u64,
+        retry_at_ms: u64,
+    ) {
         if ticket.pending_since_ms == 0 {
             ticket.pending_since_ms = due_at_ms.max(1);
         }
 
-        let pending_ms = retry_at_ms.saturating_sub(ticket.pending_since_ms.max(self.opened_at_ms()));
-        self.set_stalled_retry(ticket, pending_ms >= self.settings.effective_stalled_after_ms());
+        let since_ms = ticket.pending_since_ms;
+        let limit_ms = self.settings.effective_stalled_after_ms();
+        let is_too_late = |gate| {
+            let calendar = calendars.find(&self.settings.calendar).map(|calendar| calendar.local());
+            StallTime { gate, since_ms }.is_too_late(calendar, clock.now_ms(), retry_at_ms, limit_ms)
+        };
+        let is_stalled = retry_at_ms.saturating_sub(since_ms) >= limit_ms && self.throttle.gate.is_none_or(is_too_late);
+        self.set_stalled_retry(ticket, is_stalled);
     }
 
     /// Reverts [`Self::track_retry`] for a message that leaves the queue, or that a client has given a new due time.
@@ -541,6 +556,11 @@ impl Queue {
     /// Returns the time at which the queue last opened or was resumed, or 0. No earlier wait counts as lateness.
     pub fn opened_at_ms(&self) -> u64 {
         self.throttle.gate.map_or(0, |gate| gate.opened_at_ms)
+    }
+
+    /// Returns the time before the last opening that counts toward `stalled_after` for a message pending since then.
+    pub fn pending_earlier_ms(&self, since_ms: u64) -> u64 {
+        self.throttle.gate.map_or(0, |gate| StallTime { gate, since_ms }.earlier_ms())
     }
 
     /// Returns the time from which a ready message's lateness is measured, or `None` if the queue is not open.

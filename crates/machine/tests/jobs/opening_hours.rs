@@ -184,3 +184,52 @@ fn a_timeline_shows_closed_work_at_the_opening() {
         assert_eq!(counts, [(at(9), 2), (at(12), 1), (at(33), 2)]);
     }
 }
+
+/// Returns a node at midnight, whose queue is open for an hour from 16:00, and stalls after three.
+fn short_hours() -> Node {
+    let mut node = office();
+    declare_hours(&mut node, 1, "16:00");
+    node.update("stalled_after_ms", QueueSettings { stalled_after_ms: 3 * HOUR_MS, ..Default::default() });
+    node
+}
+
+#[test]
+fn closed_time_counts_only_for_a_message_that_has_outlasted_an_open_period() {
+    for (due_ms, earlier_ms) in [(at(1), 39 * HOUR_MS), (at(17) - 1000, 1000), (at(18), 0)] {
+        let mut node = short_hours();
+        node.publish([PublishMessage { due_at_ms: due_ms, ..job("a") }]);
+        node.run_until(at(40));
+        node.reopen();
+        assert_eq!((vitals(&node).waiting_since_ms, vitals(&node).waited_earlier_ms), (Some(at(40)), earlier_ms));
+
+        node.receive(1);
+        assert_eq!(vitals(&node).running_since_ms, Some(at(40) - earlier_ms));
+    }
+}
+
+#[test]
+fn a_retry_is_too_late_if_it_misses_a_whole_open_period() {
+    for (due_ms, retry_at_ms, stalled) in
+        [(at(1), at(17) - 1, 0), (at(1), at(17), 1), (at(16) + 1, at(41) - 1, 0), (at(16) + 1, at(41), 1)]
+    {
+        let mut node = short_hours();
+        node.publish([PublishMessage { due_at_ms: due_ms, ..job("a") }]);
+        node.run_until(at(16) + 1);
+        node.receive(1);
+        node.fail(0, retry_at_ms - (at(16) + 1));
+        assert_eq!(vitals(&node).stalled_retries, stalled);
+    }
+}
+
+#[test]
+fn only_open_time_makes_a_retry_too_late() {
+    for (retry_at_ms, stalled) in [(at(34) - 1, 0), (at(34), 1)] {
+        let mut node = office();
+        node.update("stalled_after_ms", QueueSettings { stalled_after_ms: 2 * HOUR_MS, ..Default::default() });
+        node.run_until(at(16));
+        node.publish([job("a")]);
+        node.receive(1);
+        node.fail(0, retry_at_ms - at(16));
+        assert_eq!(vitals(&node).stalled_retries, stalled);
+    }
+}

@@ -59,7 +59,7 @@ impl Assessment {
             None
         } else if self.waits_too_long() {
             Some(self.wait_cause())
-        } else if self.retries_too_long() {
+        } else if self.vitals.stalled_retries > 0 {
             Some(WaitCause::Retries)
         } else {
             self.runs_too_long().then_some(WaitCause::StillRunning)
@@ -142,7 +142,8 @@ impl Assessment {
     /// Returns whether the oldest ready message has exceeded the limit, and is not meant to wait.
     fn waits_too_long(&self) -> bool {
         let is_stored = matches!(self.vitals.obstacle, Some(Obstacle::DeadLetter | Obstacle::AwaitingExpiry));
-        self.lateness_ms() >= self.vitals.stalled_after_ms && !is_stored && !self.drains_at_rate_limit()
+        let waited_ms = self.lateness_ms().saturating_add(self.vitals.waited_earlier_ms);
+        waited_ms >= self.vitals.stalled_after_ms && !is_stored && !self.drains_at_rate_limit()
     }
 
     /// Returns whether the workers take messages as fast as a rate limit allows. Without workers, its tokens go unused.
@@ -158,13 +159,6 @@ impl Assessment {
             Some(Obstacle::RateLimit(_)) => is_throttled(LATE_AFTER_MS),
             _ => is_throttled(0),
         }
-    }
-
-    /// Returns whether retries keep a message from succeeding in time. Its time starts again when the queue opens.
-    fn retries_too_long(&self) -> bool {
-        let Vitals { stalled_retries, opened_at_ms, stalled_after_ms, .. } = self.vitals;
-        let is_new_period = opened_at_ms > 0 && self.now_ms.saturating_sub(opened_at_ms) < stalled_after_ms;
-        stalled_retries > 0 && !is_new_period
     }
 
     fn runs_too_long(&self) -> bool {
@@ -233,7 +227,10 @@ impl Assessment {
         }
 
         let limit = format_duration(self.vitals.stalled_after_ms);
-        if self.retries_too_long() {
+        if self.vitals.waited_earlier_ms > 0 && self.waits_too_long() {
+            sentences.push("A message was already waiting before the queue was last closed or paused.".to_owned());
+        }
+        if self.vitals.stalled_retries > 0 {
             let messages = plural(self.vitals.stalled_retries, "message");
             sentences.push(format!(
                 "Retries keep {messages} from succeeding within {limit}. Fix the errors, or raise `stalled_after`."

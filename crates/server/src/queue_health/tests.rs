@@ -48,16 +48,17 @@ struct Scenario {
     unfinished: BTreeMap<String, u64>,
     /// The deliveries that have not been settled, with their jobs' IDs. Some leases may have expired.
     deliveries: Vec<(String, Lease)>,
-    /// The time at which the queue last opened or was resumed.
-    opened_at_ms: u64,
+    /// The periods in which the queue has been open. The current one has no end.
+    periods_ms: Vec<Range<u64>>,
 }
 
 impl Scenario {
     fn new(settings: QueueSettings) -> Scenario {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
+        let periods_ms = std::iter::once(0..u64::MAX).collect();
         let mut scenario =
-            Scenario { machine, store, published: 0, unfinished: BTreeMap::new(), deliveries: vec![], opened_at_ms: 0 };
+            Scenario { machine, store, published: 0, unfinished: BTreeMap::new(), deliveries: vec![], periods_ms };
 
         let settings = QueueSettings { stalled_after_ms: LIMIT_MS, lease_timeout_ms: LEASE_MS, ..settings };
         scenario.run_until(MINUTE_MS);
@@ -76,19 +77,34 @@ impl Scenario {
 
     fn run(&mut self, operation: Operation) {
         let start_ms = self.machine.now_ms();
-        let was_open = self.is_open_at(start_ms);
         self.perform(operation);
 
         let now_ms = self.machine.now_ms();
-        if now_ms == start_ms && !was_open && self.is_open_at(now_ms) {
-            self.opened_at_ms = now_ms;
+        let mut edges_ms =
+            [self.settings().paused_until_ms, CLOSED_MINUTES.start * MINUTE_MS, CLOSED_MINUTES.end * MINUTE_MS, now_ms];
+        edges_ms.sort_unstable();
+        for at_ms in edges_ms.into_iter().filter(|at_ms| (start_ms..=now_ms).contains(at_ms)) {
+            let is_open = self.is_open_at(at_ms);
+            let was_open = self.periods_ms.last().is_some_and(|period| period.end == u64::MAX);
+            if is_open && !was_open {
+                self.periods_ms.push(at_ms..u64::MAX);
+            } else if was_open && !is_open {
+                self.periods_ms.last_mut().unwrap().end = at_ms;
+            }
         }
+    }
 
-        let opens_at = |at_ms: &u64| {
-            *at_ms > start_ms && *at_ms <= now_ms && !self.is_open_at(at_ms - 1) && self.is_open_at(*at_ms)
-        };
-        let candidates = [self.settings().paused_until_ms, CLOSED_MINUTES.end * MINUTE_MS];
-        self.opened_at_ms = candidates.into_iter().filter(opens_at).max().unwrap_or(self.opened_at_ms);
+    /// Returns the time for which the queue has been open since `due_ms`.
+    fn open_ms_since(&self, due_ms: u64) -> u64 {
+        let overlap_ms =
+            |period: &Range<u64>| period.end.min(self.machine.now_ms()).saturating_sub(period.start.max(due_ms));
+        self.periods_ms.iter().map(overlap_ms).sum()
+    }
+
+    /// Returns whether a job has been due for the limit, and for all of an open period.
+    fn has_outlasted_a_period(&self, due_ms: u64) -> bool {
+        let is_outlasted = |period: &Range<u64>| due_ms <= period.start && period.end < u64::MAX;
+        self.machine.now_ms() >= due_ms + LIMIT_MS && self.periods_ms.iter().any(is_outlasted)
     }
 
     fn settings(&self) -> QueueSettings {
@@ -207,11 +223,12 @@ impl Scenario {
 
     /// Checks a status against the jobs. An abandoned job counts for [`ABANDONMENT_MS_MIN`], which no scenario exceeds.
     fn check(&self, queue: &Assessment) -> Result<(), &'static str> {
-        let is_overdue = |due_ms: &u64| queue.now_ms >= self.opened_at_ms.max(*due_ms) + LIMIT_MS;
-        let status = queue.status();
+        let is_overdue = |due_ms: &u64| self.open_ms_since(*due_ms) >= LIMIT_MS;
+        let may_stall = |due_ms: &u64| is_overdue(due_ms) || self.has_outlasted_a_period(*due_ms);
+        let (status, cause) = queue.verdict();
         let is_open = self.is_open_at(queue.now_ms);
         let is_withheld = matches!(status, QueueStatus::Paused | QueueStatus::Closed);
-        let has_opened_within = |period_ms: u64| self.opened_at_ms > 0 && queue.now_ms < self.opened_at_ms + period_ms;
+        let has_just_opened = self.periods_ms.last().is_some_and(|period| queue.now_ms < period.start + LATE_AFTER_MS);
         // A note that scheduled messages have no worker does not report a job.
         let is_idle = status == QueueStatus::Waiting && queue.vitals.waiting_since_ms.is_none();
         if (status == QueueStatus::Healthy || is_idle) && self.unfinished.values().any(is_overdue) {
@@ -220,10 +237,12 @@ impl Scenario {
             Err("all jobs have succeeded, but the queue reports a problem")
         } else if status != QueueStatus::Failing && is_withheld == is_open {
             Err("the status does not tell whether the queue is open")
-        } else if status == QueueStatus::Stalled && has_opened_within(LIMIT_MS)
-            || status == QueueStatus::Late && has_opened_within(LATE_AFTER_MS)
+        } else if status == QueueStatus::Stalled
+            && cause != WaitCause::Retries
+            && !self.unfinished.values().any(may_stall)
+            || status == QueueStatus::Late && has_just_opened
         {
-            Err("time counts from before the opening")
+            Err("time counts although the queue was not open")
         } else {
             Ok(())
         }
@@ -322,7 +341,7 @@ fn a_message_without_a_worker_stalls_its_queue() {
 fn lateness_is_measured_from_the_opening_or_the_end_of_a_pause() {
     let wait = Operation::Wait((CLOSED_MINUTES.end - 1) * MINUTE_MS);
     for (calendar, operations) in [
-        (CALENDAR, vec![PUBLISH, wait]),
+        (CALENDAR, vec![Operation::Publish { delay_ms: (CLOSED_MINUTES.start - 1) * MINUTE_MS }, wait]),
         ("", vec![PUBLISH, Operation::PauseFor((CLOSED_MINUTES.end - 1) * MINUTE_MS), wait]),
         ("", vec![PUBLISH, Operation::Pause(true), wait, Operation::Pause(false)]),
     ] {
@@ -336,6 +355,30 @@ fn lateness_is_measured_from_the_opening_or_the_end_of_a_pause() {
 
         scenario.run(Operation::Wait(1));
         assert_eq!(scenario.verdict().0, QueueStatus::Stalled);
+    }
+}
+
+#[test]
+fn open_time_adds_up_across_a_closing() {
+    let open_ms = (CLOSED_MINUTES.start - 1) * MINUTE_MS;
+    let settings = QueueSettings { calendar: CALENDAR.into(), ..QueueSettings::default() };
+    let mut scenario = Scenario::after(settings, &[PUBLISH, Operation::Wait((CLOSED_MINUTES.end - 1) * MINUTE_MS)]);
+    scenario.run(Operation::Restart);
+
+    scenario.run(Operation::Wait(LIMIT_MS - open_ms - 1));
+    assert_eq!(scenario.verdict().0, QueueStatus::Late);
+
+    scenario.run(Operation::Wait(1));
+    assert_eq!(scenario.verdict(), (QueueStatus::Stalled, WaitCause::NoConsumers));
+}
+
+#[test]
+fn a_message_that_outlasts_a_short_open_period_stalls_its_queue_once_the_limit_has_passed() {
+    let pause = |duration_ms| [Operation::PauseFor(duration_ms), Operation::Wait(duration_ms)];
+    let period = [Operation::Wait(MINUTE_MS)];
+    for (paused_ms, status) in [(MINUTE_MS, QueueStatus::Waiting), (LIMIT_MS, QueueStatus::Stalled)] {
+        let operations = [&[PUBLISH][..], &pause(MINUTE_MS), &period, &pause(paused_ms)].concat();
+        assert_eq!(Scenario::after(QueueSettings::default(), &operations).verdict().0, status);
     }
 }
 

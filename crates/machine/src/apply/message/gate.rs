@@ -22,8 +22,18 @@ pub fn update(step: &mut Step<'_, impl Store>, queue_id: u64) {
 
     let is_open = gate.is_open(now_ms);
     let is_changed = is_open != before.is_open(now_ms);
+    let is_interrupted = is_changed || !is_open;
     // The last opening is in the future if cluster time was set back.
     gate.opened_at_ms = if is_open && is_changed { now_ms } else { before.opened_at_ms.min(now_ms) };
+
+    let end_ms = before.closes_at_ms.map_or(now_ms, |closes_at_ms| closes_at_ms.min(now_ms));
+    if is_interrupted && before.opened_at_ms < end_ms {
+        gate.last_start_ms = before.opened_at_ms;
+        gate.last_end_ms = end_ms;
+    } else if before.last_end_ms <= now_ms {
+        gate.last_start_ms = before.last_start_ms;
+        gate.last_end_ms = before.last_end_ms;
+    }
 
     if gate != before {
         replace(step, queue_id, gate);
@@ -58,9 +68,9 @@ pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64) {
     replace(step, queue_id, GateRecord::default());
 }
 
-/// Returns the gate that the settings require at `now_ms`, without the time of the last opening.
+/// Returns the gate that the settings require at `now_ms`, without its past.
 fn plan(settings: &QueueSettings, calendars: &Calendars, now_ms: u64) -> GateRecord {
-    let closed_until = |timer_ms| GateRecord { closes_at_ms: Some(0), timer_ms, opened_at_ms: 0 };
+    let closed_until = |timer_ms| GateRecord { closes_at_ms: Some(0), timer_ms, ..GateRecord::default() };
     if settings.paused {
         return closed_until(0);
     }
@@ -80,7 +90,7 @@ fn plan(settings: &QueueSettings, calendars: &Calendars, now_ms: u64) -> GateRec
     }
 
     let closes_at_ms = hours.next_closing(now_ms).unwrap_or(horizon_ms);
-    GateRecord { closes_at_ms: Some(closes_at_ms), timer_ms: closes_at_ms, opened_at_ms: 0 }
+    GateRecord { closes_at_ms: Some(closes_at_ms), timer_ms: closes_at_ms, ..GateRecord::default() }
 }
 
 /// Stores a queue's gate, and moves its timer.

@@ -70,7 +70,7 @@ pub fn requeue(
         Requeue::Uncounted(1..) => queue.untrack_retry(&mut ticket),
         // The message keeps its due time, which already tells how long it has waited.
         Requeue::Uncounted(0) if ticket.pending_since_ms == 0 => {}
-        _ => queue.track_retry(&mut ticket, lease.due_at_ms, due_ms),
+        _ => queue.track_retry(&mut ticket, step.calendars, step.clock, lease.due_at_ms, due_ms),
     }
     let mut retry = ticket;
     if delay_ms > 0
