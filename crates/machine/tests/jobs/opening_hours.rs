@@ -154,6 +154,20 @@ fn a_clock_that_is_set_back_closes_the_queue_again() {
 }
 
 #[test]
+fn a_clock_that_is_set_back_before_a_late_tick_delivers_what_the_closing_has_held() {
+    let mut node = office();
+    node.start_worker(1);
+    node.run_until(at(10));
+    node.lateness_ms = HOUR_MS;
+    node.run_until(at(17));
+    node.publish([job("a")]);
+    assert_eq!(node.runs.len(), 0);
+
+    node.apply(Command::SetClusterTime(SetClusterTime { at_ms: at(16), expected_now_ms: at(17), expected_epoch: 0 }));
+    assert_eq!(node.times(), [at(16)]);
+}
+
+#[test]
 fn workers_are_requested_only_within_the_lead_time_of_an_open_period() {
     let mut node = office();
     node.publish([job("ready"), due_at(3), due_at(12), due_at(17)]);

@@ -51,6 +51,10 @@ pub fn rewind(step: &mut Step<'_, impl Store>) {
 
     for queue_id in queue_ids {
         update(step, queue_id);
+        // If the clock closed the gate and its timer has not fired, the gate is open again without having changed.
+        if step.queues[queue_id].has_deliverable(step.clock) {
+            step.scratch.unblocked.insert(queue_id);
+        }
     }
 }
 
