@@ -168,3 +168,50 @@ fn a_reschedule_applies_its_calendar_once() {
     }
     assert_eq!(stored_due_ms(store), MONDAY_MS);
 }
+
+/// Declares the delayed exchange `later`, and binds `q` to it.
+fn declare_later(store: &mut MemoryStore) {
+    let exchange = || "later".to_owned();
+    let kind = ExchangeKind::Fanout.into();
+    run(
+        store,
+        Command::DeclareExchange(DeclareExchange {
+            exchange: exchange(),
+            kind,
+            routes_when_due: true,
+            ..Default::default()
+        }),
+    );
+
+    let destination_kind = DestinationKind::Queue.into();
+    run(
+        store,
+        Command::Bind(Binding {
+            exchange: exchange(),
+            destination_kind,
+            destination: "q".into(),
+            ..Default::default()
+        }),
+    );
+}
+
+/// Fires the timers that are due at a time, and returns the numbers of scheduled and ready messages in a queue.
+fn counts_at(store: &mut MemoryStore, at_ms: u64, queue: &str) -> (u64, u64) {
+    run_at(store, at_ms, Command::Release(Release::default()));
+    let counts = Machine::open(store).unwrap().queue(queue).unwrap().counts;
+    (counts.scheduled, counts.ready)
+}
+
+#[test]
+fn a_retry_after_the_closing_is_not_held_if_its_original_has_passed_a_delayed_exchange() {
+    let store = &mut namespace();
+    declare_later(store);
+    let closing_ms = NOW_MS + 4 * HOUR_MS;
+    let given = PublishMessage { exchange: "later".into(), dedupe_id: "d".into(), ..message(working_hours(0)) };
+
+    for at_ms in [closing_ms - 1, closing_ms] {
+        assert_eq!(due_times(run_at(store, at_ms, publish(vec![given.clone()]))), [closing_ms - 1]);
+    }
+    assert_eq!(counts_at(store, closing_ms, &holding_queue("later")), (0, 0));
+    assert_eq!(counts_at(store, MONDAY_MS, "q"), (0, 1));
+}

@@ -61,6 +61,10 @@ fn set_due_time(
 ) -> ApplyResult<Option<Computed>> {
     let Some(timing) = message.calendar.as_deref() else { return Ok(None) };
     let due_ms = match due_time(step, message, timing) {
+        // If the original was due at once, it bypassed the holding queue, which would not recognize its retry.
+        Ok(due_ms) if would_be_held(step, message, due_ms) => {
+            original_due_time(step, message, budget)?.unwrap_or(due_ms)
+        }
         Ok(due_ms) => due_ms,
         // A retry must succeed even if the calendar has since been changed or deleted.
         Err(refusal) => original_due_time(step, message, budget)?.ok_or(refusal)?,
@@ -82,8 +86,11 @@ fn due_time(step: &Step<'_, impl Store>, message: &PublishMessage, timing: &Cale
     Ok(due_ms)
 }
 
+fn would_be_held(step: &Step<'_, impl Store>, message: &PublishMessage, due_ms: u64) -> bool {
+    due_ms > step.clock.now_ms() && step.topology.declaration(&message.exchange).is_some_and(|it| it.routes_when_due)
+}
+
 /// Returns the due time that a calendar gave the original, if every destination would skip `message` as a duplicate.
-#[cold]
 fn original_due_time(
     step: &Step<'_, impl Store>,
     message: &PublishMessage,
