@@ -215,3 +215,13 @@ fn a_retry_after_the_closing_is_not_held_if_its_original_has_passed_a_delayed_ex
     assert_eq!(counts_at(store, closing_ms, &holding_queue("later")), (0, 0));
     assert_eq!(counts_at(store, MONDAY_MS, "q"), (0, 1));
 }
+
+#[test]
+fn a_long_working_delay_is_charged_to_its_publisher() {
+    let [short, long] = [1, 10_000].map(|hours| {
+        let store = &mut namespace();
+        let commands = vec![publish(vec![message(working_hours(hours))])];
+        Machine::open(store).unwrap().apply(store, NOW_MS, commands).unwrap().costs[0]
+    });
+    assert!(long >= short + 100, "{short} and {long}");
+}

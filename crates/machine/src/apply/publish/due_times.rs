@@ -8,10 +8,13 @@ use crate::apply::error::ApplyResult;
 use crate::apply::message::targets::Routes;
 use crate::apply::step::Step;
 use crate::command::{CalendarTiming, Due, PublishMessage};
-use crate::limits::ROUTING_COST_MAX;
+use crate::limits::{HORIZON_MS, ROUTING_COST_MAX};
 use crate::refusal::Refusal;
 use crate::reply::{PublishResult, RoutedCopy};
 use crate::store::{Store, StoreResult};
+
+/// The time that a calendar searches for one cost unit. It takes a step at each transition of its time zone.
+const SEARCHED_MS_PER_COST_UNIT: u64 = 10 * 24 * 60 * 60 * 1000;
 
 /// The due times of a command's messages, in order. Empty if none of them has a calendar.
 #[derive(Debug, Default)]
@@ -55,12 +58,17 @@ impl DueTimes {
 }
 
 fn set_due_time(
-    step: &Step<'_, impl Store>,
+    step: &mut Step<'_, impl Store>,
     message: &mut PublishMessage,
     budget: &mut usize,
 ) -> ApplyResult<Option<Computed>> {
     let Some(timing) = message.calendar.as_deref() else { return Ok(None) };
-    let due_ms = match due_time(step, message, timing) {
+    let computed = due_time(step, message, timing);
+    let now_ms = step.clock.now_ms();
+    let searched_ms = computed.as_ref().map_or(HORIZON_MS, |due_ms| due_ms.saturating_sub(now_ms));
+    step.budget.routing = step.budget.routing.saturating_add((searched_ms / SEARCHED_MS_PER_COST_UNIT) as usize);
+
+    let due_ms = match computed {
         // If the original was due at once, it bypassed the holding queue, which would not recognize its retry.
         Ok(due_ms) if would_be_held(step, message, due_ms) => {
             original_due_time(step, message, budget)?.unwrap_or(due_ms)
