@@ -365,9 +365,9 @@ impl TimelineScan {
         self.cost += self.timeline.buckets.len() as u64;
 
         let mut active_ms = schedule.active_ms(from_ms..self.periods.range_ms().start.min(end_ms));
-        for bucket in &mut self.timeline.buckets {
+        for (bucket, due_ms) in self.timeline.buckets.iter_mut().zip(self.periods.ranges_ms()) {
             let before = active_ms.div_ceil(interval_ms).min(left);
-            active_ms += schedule.active_ms(bucket.start_ms.max(from_ms)..bucket.end_ms.min(end_ms));
+            active_ms += schedule.active_ms(due_ms.start.max(from_ms)..due_ms.end.min(end_ms));
             bucket.firings += active_ms.div_ceil(interval_ms).min(left) - before;
         }
     }

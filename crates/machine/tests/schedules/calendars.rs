@@ -183,3 +183,23 @@ proptest! {
         prop_assert_eq!(node.stored_due_times().len(), 1, "{:?}", node.view().history);
     }
 }
+
+#[test]
+fn a_timeline_shows_estimated_firings_at_the_end_of_their_queues_pause() {
+    let definition =
+        ScheduleDefinition { calendar: "office".into(), when_closed: WhenClosed::Skip.into(), ..every(1000) };
+    let mut node = Node::with_calendar(office("UTC", &[]), &definition);
+    let settings = QueueSettings { paused_until_ms: december(1, 12), ..Default::default() };
+    node.apply(Command::UpdateQueue(UpdateQueue {
+        queue: "q".into(),
+        settings,
+        fields: vec!["paused_until_ms".into()],
+    }));
+
+    let range_ms = december(1, 9)..december(1, 13);
+    let periods = Periods::covering(range_ms, CalendarUnit::Hour, &TimeZoneDatabase::original(), "UTC").unwrap();
+    let mut scan = TimelineScan::new(Some("q".into()), periods);
+    let timeline = (0..100).find_map(|_| scan.step(&node.machine, &node.store, |_| true).unwrap()).unwrap();
+    let firings: Vec<u64> = timeline.buckets.iter().map(|bucket| bucket.firings).collect();
+    assert_eq!(firings, [0, 0, 0, 4 * 3600]);
+}
