@@ -225,3 +225,19 @@ fn a_long_working_delay_is_charged_to_its_publisher() {
     });
     assert!(long >= short + 100, "{short} and {long}");
 }
+
+#[test]
+fn a_ttl_starts_at_the_due_time_and_a_delayed_exchange_holds_the_message_until_then() {
+    for (exchange, waits_in) in [("", "q".to_owned()), ("later", holding_queue("later"))] {
+        let store = &mut namespace();
+        declare_later(store);
+        let given = PublishMessage { exchange: exchange.into(), ttl_ms: HOUR_MS, ..message(working_hours(4)) };
+        assert_eq!(due_times(run(store, publish(vec![given]))), [MONDAY_MS]);
+        run(store, delete_office());
+
+        assert_eq!(counts_at(store, MONDAY_MS - 1, &waits_in), (1, 0));
+        assert_eq!(counts_at(store, MONDAY_MS, "q"), (0, 1));
+        assert_eq!(counts_at(store, MONDAY_MS + HOUR_MS - 1, "q"), (0, 1));
+        assert_eq!(counts_at(store, MONDAY_MS + HOUR_MS, "q"), (0, 0));
+    }
+}

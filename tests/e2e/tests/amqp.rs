@@ -1,6 +1,7 @@
 //! RabbitMQ compatibility, tested with a third-party client.
 
 pub mod raw_client;
+pub mod calendars;
 mod certificates;
 mod closing;
 mod consumers;

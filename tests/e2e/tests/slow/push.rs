@@ -24,6 +24,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::amqp::calendars::declare_office;
 use crate::command_line::Shell;
 
 const ALLOW: (&str, &str) = ("DWELL_PUSH_ALLOW", r#"["127.0.0.1"]"#);
@@ -134,6 +135,29 @@ async fn retries_keep_their_id_and_wait_for_the_backoff_or_retry_after() {
     assert!(has_metric(&cluster.nodes()[0], r#"dwell_push_attempts_total{outcome="error_status"} 3"#).await);
     client.publish_one(message()).await.unwrap();
     assert_ne!(endpoint.next().await.header("webhook-id"), id);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the `push` feature: `make test-cluster`"]
+async fn a_closed_queue_is_pushed_only_once_it_opens() {
+    let (_cluster, client, mut endpoint) = start(1).await;
+    declare_office(&client, 0, true).await;
+    client.declare_queue("hooks", pushing(endpoint.settings()).calendar("office".into())).await.unwrap();
+    client.publish_one(PublishMessage::new("hooks", "retried")).await.unwrap();
+    let running = endpoint.next().await;
+
+    declare_office(&client, 1, false).await;
+    client.publish_one(PublishMessage::new("hooks", "new")).await.unwrap();
+    running.answer(StatusCode::INTERNAL_SERVER_ERROR);
+    until("both messages wait", async || client.queue_counts("hooks").await.unwrap().ready == 2).await;
+    assert!(endpoint.calls.is_empty());
+
+    declare_office(&client, 2, true).await;
+    let first = endpoint.next().await.body;
+    let mut bodies = [first, endpoint.next().await.body];
+    bodies.sort();
+    assert_eq!(bodies, ["new", "retried"]);
+    until_settled(&client, "hooks", 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
