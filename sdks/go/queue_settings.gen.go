@@ -203,3 +203,20 @@ func RoundRobin(value bool) QueueSetting {
 func StalledAfter(value time.Duration) QueueSetting {
 	return QueueSetting{"stalled_after_ms", func(d *declaration) { d.Settings.StalledAfterMs = int64(millis(value)) }}
 }
+
+// Calendar is a queue setting.
+// The calendar during whose open hours messages are delivered. If empty, the queue is always open.
+//
+// The calendar must exist, and its own time zone applies. While it is closed, no message is leased or pushed, not even
+// for a retry. Leases continue, so a prefetched message may run later. Messages still expire.
+func Calendar(value string) QueueSetting {
+	return QueueSetting{"calendar", func(d *declaration) { d.Settings.Calendar = value }}
+}
+
+// PausedUntil is a queue setting.
+// The time until which no messages are delivered. Delivery then resumes by itself, unless Paused is set.
+//
+// A time that has passed has no effect, and is still reported. Messages still expire.
+func PausedUntil(value time.Time) QueueSetting {
+	return QueueSetting{"paused_until_ms", func(d *declaration) { d.Settings.PausedUntilMs = toMillis(value) }}
+}

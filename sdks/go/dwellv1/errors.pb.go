@@ -69,12 +69,15 @@ const (
 	ErrorReason_ERROR_REASON_PRODUCER_NOT_FOUND ErrorReason = 5010
 	// The user has no outbox with this name.
 	ErrorReason_ERROR_REASON_OUTBOX_NOT_FOUND ErrorReason = 5011
+	// The calendar does not exist. Metadata: `calendar`.
+	ErrorReason_ERROR_REASON_CALENDAR_NOT_FOUND ErrorReason = 5012
 	// The queue was declared with the same version and other settings. Declare it with a higher version to update it.
 	// Metadata: `queue`, `field`, `current`, `requested`, and the queue's `version`.
 	ErrorReason_ERROR_REASON_QUEUE_CONFLICT ErrorReason = 6001
 	// The exchange exists with other settings. Metadata: `exchange`, `field`.
 	ErrorReason_ERROR_REASON_EXCHANGE_CONFLICT ErrorReason = 6002
-	// The schedule exists with another definition. Set `replace` to change it. Metadata: `schedule`.
+	// The schedule was declared with the same version and another definition. Declare it with a higher version to update it.
+	// Metadata: `schedule`, and its `version`.
 	ErrorReason_ERROR_REASON_SCHEDULE_CONFLICT ErrorReason = 6003
 	// The namespace exists with other settings, or a restore would overwrite it. Metadata: `namespace` and `field`,
 	// if a setting differs.
@@ -85,6 +88,9 @@ const (
 	ErrorReason_ERROR_REASON_USER_EXISTS ErrorReason = 6006
 	// Another member has the node's address.
 	ErrorReason_ERROR_REASON_ADDRESS_IN_USE ErrorReason = 6007
+	// The calendar was declared with the same version and another definition. Declare it with a higher version to update
+	// it. Metadata: `calendar`, `field`, and the calendar's `version`.
+	ErrorReason_ERROR_REASON_CALENDAR_CONFLICT ErrorReason = 6008
 	// The user, or the owner of the schedule, lacks a permission.
 	ErrorReason_ERROR_REASON_PERMISSION_DENIED ErrorReason = 7001
 	// The exchange accepts messages only from other exchanges. Metadata: `exchange`.
@@ -139,7 +145,7 @@ const (
 	ErrorReason_ERROR_REASON_TIME_CHANGE_REFUSED ErrorReason = 9019
 	// The request needs a test server's manual clock, or is incompatible with it.
 	ErrorReason_ERROR_REASON_WRONG_CLOCK_MODE ErrorReason = 9020
-	// The time zone database is not newer than the active one, or lacks a zone that a schedule uses.
+	// The time zone database is not newer than the active one, or lacks a zone that a schedule or a calendar uses.
 	ErrorReason_ERROR_REASON_TIME_ZONES_REFUSED ErrorReason = 9021
 	// The replica has no state at the log index that the digest or snapshot needs.
 	ErrorReason_ERROR_REASON_LOG_INDEX_UNAVAILABLE ErrorReason = 9022
@@ -151,6 +157,9 @@ const (
 	// instead.
 	// Metadata: `queue`.
 	ErrorReason_ERROR_REASON_IN_DELAY_QUEUE ErrorReason = 9025
+	// A queue or a schedule names the calendar, so it cannot be deleted. Or a schedule moves to its working days, so its
+	// time zone cannot change. Metadata: `calendar`.
+	ErrorReason_ERROR_REASON_CALENDAR_IN_USE ErrorReason = 9026
 	// Another stream attached with the same consumer ID.
 	ErrorReason_ERROR_REASON_CONSUMER_DISPLACED ErrorReason = 10001
 	// Another change is in progress or came first. Read the current state, and repeat the change.
@@ -196,6 +205,7 @@ var (
 		5009:  "ERROR_REASON_SERVICE_NOT_FOUND",
 		5010:  "ERROR_REASON_PRODUCER_NOT_FOUND",
 		5011:  "ERROR_REASON_OUTBOX_NOT_FOUND",
+		5012:  "ERROR_REASON_CALENDAR_NOT_FOUND",
 		6001:  "ERROR_REASON_QUEUE_CONFLICT",
 		6002:  "ERROR_REASON_EXCHANGE_CONFLICT",
 		6003:  "ERROR_REASON_SCHEDULE_CONFLICT",
@@ -203,6 +213,7 @@ var (
 		6005:  "ERROR_REASON_QUEUE_OWNED",
 		6006:  "ERROR_REASON_USER_EXISTS",
 		6007:  "ERROR_REASON_ADDRESS_IN_USE",
+		6008:  "ERROR_REASON_CALENDAR_CONFLICT",
 		7001:  "ERROR_REASON_PERMISSION_DENIED",
 		7002:  "ERROR_REASON_EXCHANGE_INTERNAL",
 		8001:  "ERROR_REASON_QUEUE_FULL",
@@ -234,6 +245,7 @@ var (
 		9023:  "ERROR_REASON_BACKUP_INCOMPATIBLE",
 		9024:  "ERROR_REASON_POSITION_MISMATCH",
 		9025:  "ERROR_REASON_IN_DELAY_QUEUE",
+		9026:  "ERROR_REASON_CALENDAR_IN_USE",
 		10001: "ERROR_REASON_CONSUMER_DISPLACED",
 		10002: "ERROR_REASON_CONCURRENT_CHANGE",
 		11001: "ERROR_REASON_REQUEST_TOO_LARGE",
@@ -264,6 +276,7 @@ var (
 		"ERROR_REASON_SERVICE_NOT_FOUND":         5009,
 		"ERROR_REASON_PRODUCER_NOT_FOUND":        5010,
 		"ERROR_REASON_OUTBOX_NOT_FOUND":          5011,
+		"ERROR_REASON_CALENDAR_NOT_FOUND":        5012,
 		"ERROR_REASON_QUEUE_CONFLICT":            6001,
 		"ERROR_REASON_EXCHANGE_CONFLICT":         6002,
 		"ERROR_REASON_SCHEDULE_CONFLICT":         6003,
@@ -271,6 +284,7 @@ var (
 		"ERROR_REASON_QUEUE_OWNED":               6005,
 		"ERROR_REASON_USER_EXISTS":               6006,
 		"ERROR_REASON_ADDRESS_IN_USE":            6007,
+		"ERROR_REASON_CALENDAR_CONFLICT":         6008,
 		"ERROR_REASON_PERMISSION_DENIED":         7001,
 		"ERROR_REASON_EXCHANGE_INTERNAL":         7002,
 		"ERROR_REASON_QUEUE_FULL":                8001,
@@ -302,6 +316,7 @@ var (
 		"ERROR_REASON_BACKUP_INCOMPATIBLE":       9023,
 		"ERROR_REASON_POSITION_MISMATCH":         9024,
 		"ERROR_REASON_IN_DELAY_QUEUE":            9025,
+		"ERROR_REASON_CALENDAR_IN_USE":           9026,
 		"ERROR_REASON_CONSUMER_DISPLACED":        10001,
 		"ERROR_REASON_CONCURRENT_CHANGE":         10002,
 		"ERROR_REASON_REQUEST_TOO_LARGE":         11001,
@@ -495,7 +510,7 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\x94\x12\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\x82\x13\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x16ERROR_REASON_CANCELLED\x10\xe9\a\x12\x1f\n" +
@@ -514,7 +529,8 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x1bERROR_REASON_NODE_NOT_FOUND\x10\x90'\x12#\n" +
 	"\x1eERROR_REASON_SERVICE_NOT_FOUND\x10\x91'\x12$\n" +
 	"\x1fERROR_REASON_PRODUCER_NOT_FOUND\x10\x92'\x12\"\n" +
-	"\x1dERROR_REASON_OUTBOX_NOT_FOUND\x10\x93'\x12 \n" +
+	"\x1dERROR_REASON_OUTBOX_NOT_FOUND\x10\x93'\x12$\n" +
+	"\x1fERROR_REASON_CALENDAR_NOT_FOUND\x10\x94'\x12 \n" +
 	"\x1bERROR_REASON_QUEUE_CONFLICT\x10\xf1.\x12#\n" +
 	"\x1eERROR_REASON_EXCHANGE_CONFLICT\x10\xf2.\x12#\n" +
 	"\x1eERROR_REASON_SCHEDULE_CONFLICT\x10\xf3.\x12$\n" +
@@ -522,6 +538,7 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x18ERROR_REASON_QUEUE_OWNED\x10\xf5.\x12\x1d\n" +
 	"\x18ERROR_REASON_USER_EXISTS\x10\xf6.\x12 \n" +
 	"\x1bERROR_REASON_ADDRESS_IN_USE\x10\xf7.\x12#\n" +
+	"\x1eERROR_REASON_CALENDAR_CONFLICT\x10\xf8.\x12#\n" +
 	"\x1eERROR_REASON_PERMISSION_DENIED\x10\xd96\x12#\n" +
 	"\x1eERROR_REASON_EXCHANGE_INTERNAL\x10\xda6\x12\x1c\n" +
 	"\x17ERROR_REASON_QUEUE_FULL\x10\xc1>\x12\x1f\n" +
@@ -552,7 +569,8 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\"ERROR_REASON_LOG_INDEX_UNAVAILABLE\x10\xbeF\x12%\n" +
 	" ERROR_REASON_BACKUP_INCOMPATIBLE\x10\xbfF\x12#\n" +
 	"\x1eERROR_REASON_POSITION_MISMATCH\x10\xc0F\x12 \n" +
-	"\x1bERROR_REASON_IN_DELAY_QUEUE\x10\xc1F\x12$\n" +
+	"\x1bERROR_REASON_IN_DELAY_QUEUE\x10\xc1F\x12!\n" +
+	"\x1cERROR_REASON_CALENDAR_IN_USE\x10\xc2F\x12$\n" +
 	"\x1fERROR_REASON_CONSUMER_DISPLACED\x10\x91N\x12#\n" +
 	"\x1eERROR_REASON_CONCURRENT_CHANGE\x10\x92N\x12#\n" +
 	"\x1eERROR_REASON_REQUEST_TOO_LARGE\x10\xf9U\x12\x1d\n" +

@@ -884,13 +884,15 @@ func (x *Filter) GetRetrying() bool {
 // A new due time for rescheduled messages.
 type NewTime struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. The relative or absolute due time.
+	// The relative or absolute due time. Required unless `calendar` is set.
 	//
 	// Types that are valid to be assigned to Visible:
 	//
 	//	*NewTime_DelayMs
 	//	*NewTime_DueAtMs
-	Visible       isNewTime_Visible `protobuf_oneof:"visible"`
+	Visible isNewTime_Visible `protobuf_oneof:"visible"`
+	// Optional. The calendar that moves the due time into its open hours, or counts a delay in them.
+	Calendar      *CalendarTiming `protobuf:"bytes,3,opt,name=calendar,proto3" json:"calendar,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -948,6 +950,13 @@ func (x *NewTime) GetDueAtMs() int64 {
 		}
 	}
 	return 0
+}
+
+func (x *NewTime) GetCalendar() *CalendarTiming {
+	if x != nil {
+		return x.Calendar
+	}
+	return nil
 }
 
 type isNewTime_Visible interface {
@@ -1726,7 +1735,10 @@ type MutationResponse struct {
 	HasMore bool `protobuf:"varint,2,opt,name=has_more,json=hasMore,proto3" json:"has_more,omitempty"`
 	// True if the request reused an earlier producer sequence number. In that case, the server returns the original
 	// response.
-	Duplicate     bool `protobuf:"varint,10,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
+	Duplicate bool `protobuf:"varint,10,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
+	// The due time that `NewTime.calendar` resulted in, or 0 if the request had no calendar. A request that repeats a
+	// producer sequence number gets the original value.
+	DueAtMs       int64 `protobuf:"varint,12,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1780,6 +1792,13 @@ func (x *MutationResponse) GetDuplicate() bool {
 		return x.Duplicate
 	}
 	return false
+}
+
+func (x *MutationResponse) GetDueAtMs() int64 {
+	if x != nil {
+		return x.DueAtMs
+	}
+	return 0
 }
 
 // The result of recalling, rescheduling, expiring or retrying one message.
@@ -1901,6 +1920,9 @@ type MutationProgress struct {
 	RetriesCancelled uint64 `protobuf:"varint,23,opt,name=retries_cancelled,json=retriesCancelled,proto3" json:"retries_cancelled,omitempty"`
 	// For a recall, the number of messages in `mutated` that were failed jobs. See `MUTATION_OUTCOME_FAILED`.
 	FailedRemoved uint64 `protobuf:"varint,24,opt,name=failed_removed,json=failedRemoved,proto3" json:"failed_removed,omitempty"`
+	// The due time that `NewTime.calendar` resulted in, or 0 if the request had no calendar. It is computed once, when the
+	// operation starts.
+	DueAtMs       int64 `protobuf:"varint,25,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2071,6 +2093,13 @@ func (x *MutationProgress) GetRetriesCancelled() uint64 {
 func (x *MutationProgress) GetFailedRemoved() uint64 {
 	if x != nil {
 		return x.FailedRemoved
+	}
+	return 0
+}
+
+func (x *MutationProgress) GetDueAtMs() int64 {
+	if x != nil {
+		return x.DueAtMs
 	}
 	return 0
 }
@@ -4167,7 +4196,8 @@ type Due struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How far ahead the forecast looks, in milliseconds from `ForecastResponse.now_ms`.
 	HorizonMs int64 `protobuf:"varint,1,opt,name=horizon_ms,json=horizonMs,proto3" json:"horizon_ms,omitempty"`
-	// The number of scheduled messages due within the horizon.
+	// The number of scheduled messages due within the horizon. Here and in `firings`, a message that becomes due while the
+	// queue is closed, or in a pause with an end, counts from the next opening.
 	Messages uint64 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
 	// False if the counts are estimates, which happens in any of these cases:
 	//
@@ -4445,9 +4475,11 @@ func (x *GetTimelineResponse) GetTimeZone() string {
 // The counts for one interval of a timeline.
 type TimelineBucket struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of scheduled messages that become due.
+	// The number of scheduled messages that become due. A message that is ready or becomes due while its queue is closed,
+	// or in a pause with an end, counts in the interval of the next opening instead.
 	Messages uint64 `protobuf:"varint,1,opt,name=messages,proto3" json:"messages,omitempty"`
-	// The number of times that a schedule is due, ignoring jitter, overlaps and the delay of its message.
+	// The number of times that a schedule is due, ignoring jitter, overlaps and the delay of its message. A firing also
+	// counts at its queue's next opening, unless the timeline is for all queues and the schedule publishes to an exchange.
 	Firings uint64 `protobuf:"varint,2,opt,name=firings,proto3" json:"firings,omitempty"`
 	// The start of the interval, in milliseconds since the Unix epoch.
 	StartMs int64 `protobuf:"varint,3,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
@@ -4529,7 +4561,7 @@ type TimelineQueue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the queue.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The number of its scheduled messages that become due in the range.
+	// The number of its messages in the buckets.
 	Messages      uint64 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4786,10 +4818,11 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\f_due_from_msB\x10\n" +
 	"\x0e_due_before_msB\x0f\n" +
 	"\r_priority_maxB\x0e\n" +
-	"\f_error_group\"O\n" +
+	"\f_error_group\"\x85\x01\n" +
 	"\aNewTime\x12\x1b\n" +
 	"\bdelay_ms\x18\x01 \x01(\x03H\x00R\adelayMs\x12\x1c\n" +
-	"\tdue_at_ms\x18\x02 \x01(\x03H\x00R\adueAtMsB\t\n" +
+	"\tdue_at_ms\x18\x02 \x01(\x03H\x00R\adueAtMs\x124\n" +
+	"\bcalendar\x18\x03 \x01(\v2\x18.dwell.v1.CalendarTimingR\bcalendarB\t\n" +
 	"\avisible\"w\n" +
 	"\rRecallRequest\x12(\n" +
 	"\x06target\x18\x02 \x01(\v2\x10.dwell.v1.TargetR\x06target\x126\n" +
@@ -4833,16 +4866,17 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\tselection\x18\x01 \x01(\v2\x13.dwell.v1.SelectionR\tselection\"o\n" +
 	"\x13MoveMatchingRequest\x121\n" +
 	"\tselection\x18\x02 \x01(\v2\x13.dwell.v1.SelectionR\tselection\x12\x19\n" +
-	"\bto_queue\x18\x04 \x01(\tR\atoQueueJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"\x85\x01\n" +
+	"\bto_queue\x18\x04 \x01(\tR\atoQueueJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"\xa1\x01\n" +
 	"\x10MutationResponse\x122\n" +
 	"\amutated\x18\x01 \x03(\v2\x18.dwell.v1.MutationResultR\amutated\x12\x19\n" +
 	"\bhas_more\x18\x02 \x01(\bR\ahasMore\x12\x1c\n" +
 	"\tduplicate\x18\n" +
-	" \x01(\bR\tduplicateJ\x04\b\v\x10\f\"\x94\x01\n" +
+	" \x01(\bR\tduplicate\x12\x1a\n" +
+	"\tdue_at_ms\x18\f \x01(\x03R\adueAtMsJ\x04\b\v\x10\f\"\x94\x01\n" +
 	"\x0eMutationResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x123\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x19.dwell.v1.MutationOutcomeR\aoutcome\x12#\n" +
-	"\rholding_queue\x18\x03 \x01(\tR\fholdingQueue\"\xf9\x04\n" +
+	"\rholding_queue\x18\x03 \x01(\tR\fholdingQueue\"\x95\x05\n" +
 	"\x10MutationProgress\x12\x1a\n" +
 	"\bexamined\x18\x01 \x01(\x04R\bexamined\x12\x18\n" +
 	"\amutated\x18\x02 \x01(\x04R\amutated\x12\x16\n" +
@@ -4866,7 +4900,8 @@ const file_dwell_v1_inventory_proto_rawDesc = "" +
 	"\x06failed\x18\x15 \x01(\x04R\x06failed\x12\x18\n" +
 	"\aexpired\x18\x16 \x01(\x04R\aexpired\x12+\n" +
 	"\x11retries_cancelled\x18\x17 \x01(\x04R\x10retriesCancelled\x12%\n" +
-	"\x0efailed_removed\x18\x18 \x01(\x04R\rfailedRemovedJ\x04\b\n" +
+	"\x0efailed_removed\x18\x18 \x01(\x04R\rfailedRemoved\x12\x1a\n" +
+	"\tdue_at_ms\x18\x19 \x01(\x03R\adueAtMsJ\x04\b\n" +
 	"\x10\v\"\xb8\x04\n" +
 	"\rStoredMessage\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12,\n" +
@@ -5249,14 +5284,15 @@ var file_dwell_v1_inventory_proto_goTypes = []any{
 	nil,                               // 58: dwell.v1.Filter.HeadersEntry
 	(*Handle)(nil),                    // 59: dwell.v1.Handle
 	(MessageState)(0),                 // 60: dwell.v1.MessageState
-	(*ProducerSequence)(nil),          // 61: dwell.v1.ProducerSequence
-	(*Failure)(nil),                   // 62: dwell.v1.Failure
-	(*Message)(nil),                   // 63: dwell.v1.Message
-	(*Death)(nil),                     // 64: dwell.v1.Death
-	(DeathReason)(0),                  // 65: dwell.v1.DeathReason
-	(*PublishMessage)(nil),            // 66: dwell.v1.PublishMessage
-	(*QueueCounts)(nil),               // 67: dwell.v1.QueueCounts
-	(*PublishResponse)(nil),           // 68: dwell.v1.PublishResponse
+	(*CalendarTiming)(nil),            // 61: dwell.v1.CalendarTiming
+	(*ProducerSequence)(nil),          // 62: dwell.v1.ProducerSequence
+	(*Failure)(nil),                   // 63: dwell.v1.Failure
+	(*Message)(nil),                   // 64: dwell.v1.Message
+	(*Death)(nil),                     // 65: dwell.v1.Death
+	(DeathReason)(0),                  // 66: dwell.v1.DeathReason
+	(*PublishMessage)(nil),            // 67: dwell.v1.PublishMessage
+	(*QueueCounts)(nil),               // 68: dwell.v1.QueueCounts
+	(*PublishResponse)(nil),           // 69: dwell.v1.PublishResponse
 }
 var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	6,  // 0: dwell.v1.Target.sequences:type_name -> dwell.v1.Sequences
@@ -5264,119 +5300,120 @@ var file_dwell_v1_inventory_proto_depIdxs = []int32{
 	59, // 2: dwell.v1.Selection.handles:type_name -> dwell.v1.Handle
 	60, // 3: dwell.v1.Filter.states:type_name -> dwell.v1.MessageState
 	58, // 4: dwell.v1.Filter.headers:type_name -> dwell.v1.Filter.HeadersEntry
-	5,  // 5: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
-	61, // 6: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
-	5,  // 7: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
-	9,  // 8: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
-	61, // 9: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
-	13, // 10: dwell.v1.MutateBatchRequest.mutations:type_name -> dwell.v1.BatchedMutation
-	10, // 11: dwell.v1.BatchedMutation.recall:type_name -> dwell.v1.RecallRequest
-	11, // 12: dwell.v1.BatchedMutation.reschedule:type_name -> dwell.v1.RescheduleRequest
-	15, // 13: dwell.v1.MutateBatchResponse.results:type_name -> dwell.v1.BatchedResult
-	23, // 14: dwell.v1.BatchedResult.response:type_name -> dwell.v1.MutationResponse
-	62, // 15: dwell.v1.BatchedResult.refused:type_name -> dwell.v1.Failure
-	5,  // 16: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
-	61, // 17: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
-	5,  // 18: dwell.v1.RetryRequest.target:type_name -> dwell.v1.Target
-	61, // 19: dwell.v1.RetryRequest.producer:type_name -> dwell.v1.ProducerSequence
-	7,  // 20: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 21: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
-	9,  // 22: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
-	7,  // 23: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 24: dwell.v1.RetryMatchingRequest.selection:type_name -> dwell.v1.Selection
-	7,  // 25: dwell.v1.MoveMatchingRequest.selection:type_name -> dwell.v1.Selection
-	24, // 26: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
-	59, // 27: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
-	0,  // 28: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
-	59, // 29: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
-	60, // 30: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
-	63, // 31: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
-	64, // 32: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
-	27, // 33: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
-	65, // 34: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
-	26, // 35: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
-	26, // 36: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
-	41, // 37: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
-	34, // 38: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
-	59, // 39: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
-	60, // 40: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
-	41, // 41: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
-	1,  // 42: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
-	27, // 43: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
-	3,  // 44: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
-	37, // 45: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
-	41, // 46: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
-	60, // 47: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
-	40, // 48: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
-	27, // 49: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
-	3,  // 50: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
-	2,  // 51: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
-	60, // 52: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
-	8,  // 53: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
-	26, // 54: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
-	8,  // 55: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
-	46, // 56: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
-	66, // 57: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
-	60, // 58: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
-	8,  // 59: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
-	26, // 60: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
-	67, // 61: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
-	67, // 62: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
-	51, // 63: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
-	4,  // 64: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
-	54, // 65: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
-	55, // 66: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
-	67, // 67: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
-	4,  // 68: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
-	68, // 69: dwell.v1.GetOutcomeResponse.published:type_name -> dwell.v1.PublishResponse
-	23, // 70: dwell.v1.GetOutcomeResponse.mutated:type_name -> dwell.v1.MutationResponse
-	10, // 71: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
-	11, // 72: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
-	12, // 73: dwell.v1.Inventory.MutateBatch:input_type -> dwell.v1.MutateBatchRequest
-	16, // 74: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
-	17, // 75: dwell.v1.Inventory.Retry:input_type -> dwell.v1.RetryRequest
-	56, // 76: dwell.v1.Inventory.GetOutcome:input_type -> dwell.v1.GetOutcomeRequest
-	18, // 77: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
-	19, // 78: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
-	20, // 79: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
-	21, // 80: dwell.v1.Inventory.RetryMatching:input_type -> dwell.v1.RetryMatchingRequest
-	22, // 81: dwell.v1.Inventory.MoveMatching:input_type -> dwell.v1.MoveMatchingRequest
-	28, // 82: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
-	30, // 83: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
-	32, // 84: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
-	35, // 85: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
-	38, // 86: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
-	42, // 87: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
-	44, // 88: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
-	47, // 89: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
-	49, // 90: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
-	52, // 91: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
-	23, // 92: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
-	23, // 93: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
-	14, // 94: dwell.v1.Inventory.MutateBatch:output_type -> dwell.v1.MutateBatchResponse
-	23, // 95: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
-	23, // 96: dwell.v1.Inventory.Retry:output_type -> dwell.v1.MutationResponse
-	57, // 97: dwell.v1.Inventory.GetOutcome:output_type -> dwell.v1.GetOutcomeResponse
-	25, // 98: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
-	25, // 99: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
-	25, // 100: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
-	25, // 101: dwell.v1.Inventory.RetryMatching:output_type -> dwell.v1.MutationProgress
-	25, // 102: dwell.v1.Inventory.MoveMatching:output_type -> dwell.v1.MutationProgress
-	29, // 103: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
-	31, // 104: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
-	33, // 105: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
-	36, // 106: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
-	39, // 107: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
-	43, // 108: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
-	45, // 109: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
-	48, // 110: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
-	50, // 111: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
-	53, // 112: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
-	92, // [92:113] is the sub-list for method output_type
-	71, // [71:92] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	61, // 5: dwell.v1.NewTime.calendar:type_name -> dwell.v1.CalendarTiming
+	5,  // 6: dwell.v1.RecallRequest.target:type_name -> dwell.v1.Target
+	62, // 7: dwell.v1.RecallRequest.producer:type_name -> dwell.v1.ProducerSequence
+	5,  // 8: dwell.v1.RescheduleRequest.target:type_name -> dwell.v1.Target
+	9,  // 9: dwell.v1.RescheduleRequest.time:type_name -> dwell.v1.NewTime
+	62, // 10: dwell.v1.RescheduleRequest.producer:type_name -> dwell.v1.ProducerSequence
+	13, // 11: dwell.v1.MutateBatchRequest.mutations:type_name -> dwell.v1.BatchedMutation
+	10, // 12: dwell.v1.BatchedMutation.recall:type_name -> dwell.v1.RecallRequest
+	11, // 13: dwell.v1.BatchedMutation.reschedule:type_name -> dwell.v1.RescheduleRequest
+	15, // 14: dwell.v1.MutateBatchResponse.results:type_name -> dwell.v1.BatchedResult
+	23, // 15: dwell.v1.BatchedResult.response:type_name -> dwell.v1.MutationResponse
+	63, // 16: dwell.v1.BatchedResult.refused:type_name -> dwell.v1.Failure
+	5,  // 17: dwell.v1.ExpireNowRequest.target:type_name -> dwell.v1.Target
+	62, // 18: dwell.v1.ExpireNowRequest.producer:type_name -> dwell.v1.ProducerSequence
+	5,  // 19: dwell.v1.RetryRequest.target:type_name -> dwell.v1.Target
+	62, // 20: dwell.v1.RetryRequest.producer:type_name -> dwell.v1.ProducerSequence
+	7,  // 21: dwell.v1.RecallMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 22: dwell.v1.RescheduleMatchingRequest.selection:type_name -> dwell.v1.Selection
+	9,  // 23: dwell.v1.RescheduleMatchingRequest.time:type_name -> dwell.v1.NewTime
+	7,  // 24: dwell.v1.ExpireMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 25: dwell.v1.RetryMatchingRequest.selection:type_name -> dwell.v1.Selection
+	7,  // 26: dwell.v1.MoveMatchingRequest.selection:type_name -> dwell.v1.Selection
+	24, // 27: dwell.v1.MutationResponse.mutated:type_name -> dwell.v1.MutationResult
+	59, // 28: dwell.v1.MutationResult.handle:type_name -> dwell.v1.Handle
+	0,  // 29: dwell.v1.MutationResult.outcome:type_name -> dwell.v1.MutationOutcome
+	59, // 30: dwell.v1.StoredMessage.handle:type_name -> dwell.v1.Handle
+	60, // 31: dwell.v1.StoredMessage.state:type_name -> dwell.v1.MessageState
+	64, // 32: dwell.v1.StoredMessage.message:type_name -> dwell.v1.Message
+	65, // 33: dwell.v1.StoredMessage.deaths:type_name -> dwell.v1.Death
+	27, // 34: dwell.v1.StoredMessage.last_failure:type_name -> dwell.v1.LastFailure
+	66, // 35: dwell.v1.LastFailure.reason:type_name -> dwell.v1.DeathReason
+	26, // 36: dwell.v1.GetMessageResponse.message:type_name -> dwell.v1.StoredMessage
+	26, // 37: dwell.v1.GetMessageResponse.additional:type_name -> dwell.v1.StoredMessage
+	41, // 38: dwell.v1.GetHistoryResponse.events:type_name -> dwell.v1.HistoryEvent
+	34, // 39: dwell.v1.GetJobHistoryResponse.stages:type_name -> dwell.v1.JobStage
+	59, // 40: dwell.v1.JobStage.handle:type_name -> dwell.v1.Handle
+	60, // 41: dwell.v1.JobStage.state:type_name -> dwell.v1.MessageState
+	41, // 42: dwell.v1.JobStage.events:type_name -> dwell.v1.HistoryEvent
+	1,  // 43: dwell.v1.JobStage.gap:type_name -> dwell.v1.HistoryGap
+	27, // 44: dwell.v1.JobStage.last_failure:type_name -> dwell.v1.LastFailure
+	3,  // 45: dwell.v1.ListFinishedJobsRequest.outcomes:type_name -> dwell.v1.HistoryEventKind
+	37, // 46: dwell.v1.ListFinishedJobsResponse.jobs:type_name -> dwell.v1.FinishedJob
+	41, // 47: dwell.v1.FinishedJob.ending:type_name -> dwell.v1.HistoryEvent
+	60, // 48: dwell.v1.ListErrorGroupsRequest.states:type_name -> dwell.v1.MessageState
+	40, // 49: dwell.v1.ListErrorGroupsResponse.groups:type_name -> dwell.v1.ErrorGroup
+	27, // 50: dwell.v1.ErrorGroup.latest:type_name -> dwell.v1.LastFailure
+	3,  // 51: dwell.v1.HistoryEvent.kind:type_name -> dwell.v1.HistoryEventKind
+	2,  // 52: dwell.v1.HistoryEvent.disposition:type_name -> dwell.v1.Disposition
+	60, // 53: dwell.v1.BrowseMessagesRequest.state:type_name -> dwell.v1.MessageState
+	8,  // 54: dwell.v1.BrowseMessagesRequest.filter:type_name -> dwell.v1.Filter
+	26, // 55: dwell.v1.BrowseMessagesResponse.messages:type_name -> dwell.v1.StoredMessage
+	8,  // 56: dwell.v1.ExportMessagesRequest.filter:type_name -> dwell.v1.Filter
+	46, // 57: dwell.v1.ExportMessagesResponse.messages:type_name -> dwell.v1.ExportedMessage
+	67, // 58: dwell.v1.ExportedMessage.publish:type_name -> dwell.v1.PublishMessage
+	60, // 59: dwell.v1.ExportedMessage.state:type_name -> dwell.v1.MessageState
+	8,  // 60: dwell.v1.SearchMessagesRequest.filter:type_name -> dwell.v1.Filter
+	26, // 61: dwell.v1.SearchProgress.messages:type_name -> dwell.v1.StoredMessage
+	68, // 62: dwell.v1.SearchProgress.counts:type_name -> dwell.v1.QueueCounts
+	68, // 63: dwell.v1.ForecastResponse.counts:type_name -> dwell.v1.QueueCounts
+	51, // 64: dwell.v1.ForecastResponse.due:type_name -> dwell.v1.Due
+	4,  // 65: dwell.v1.GetTimelineRequest.unit:type_name -> dwell.v1.CalendarUnit
+	54, // 66: dwell.v1.GetTimelineResponse.buckets:type_name -> dwell.v1.TimelineBucket
+	55, // 67: dwell.v1.GetTimelineResponse.queues:type_name -> dwell.v1.TimelineQueue
+	68, // 68: dwell.v1.GetTimelineResponse.counts:type_name -> dwell.v1.QueueCounts
+	4,  // 69: dwell.v1.GetTimelineResponse.unit:type_name -> dwell.v1.CalendarUnit
+	69, // 70: dwell.v1.GetOutcomeResponse.published:type_name -> dwell.v1.PublishResponse
+	23, // 71: dwell.v1.GetOutcomeResponse.mutated:type_name -> dwell.v1.MutationResponse
+	10, // 72: dwell.v1.Inventory.Recall:input_type -> dwell.v1.RecallRequest
+	11, // 73: dwell.v1.Inventory.Reschedule:input_type -> dwell.v1.RescheduleRequest
+	12, // 74: dwell.v1.Inventory.MutateBatch:input_type -> dwell.v1.MutateBatchRequest
+	16, // 75: dwell.v1.Inventory.ExpireNow:input_type -> dwell.v1.ExpireNowRequest
+	17, // 76: dwell.v1.Inventory.Retry:input_type -> dwell.v1.RetryRequest
+	56, // 77: dwell.v1.Inventory.GetOutcome:input_type -> dwell.v1.GetOutcomeRequest
+	18, // 78: dwell.v1.Inventory.RecallMatching:input_type -> dwell.v1.RecallMatchingRequest
+	19, // 79: dwell.v1.Inventory.RescheduleMatching:input_type -> dwell.v1.RescheduleMatchingRequest
+	20, // 80: dwell.v1.Inventory.ExpireMatching:input_type -> dwell.v1.ExpireMatchingRequest
+	21, // 81: dwell.v1.Inventory.RetryMatching:input_type -> dwell.v1.RetryMatchingRequest
+	22, // 82: dwell.v1.Inventory.MoveMatching:input_type -> dwell.v1.MoveMatchingRequest
+	28, // 83: dwell.v1.Inventory.GetMessage:input_type -> dwell.v1.GetMessageRequest
+	30, // 84: dwell.v1.Inventory.GetHistory:input_type -> dwell.v1.GetHistoryRequest
+	32, // 85: dwell.v1.Inventory.GetJobHistory:input_type -> dwell.v1.GetJobHistoryRequest
+	35, // 86: dwell.v1.Inventory.ListFinishedJobs:input_type -> dwell.v1.ListFinishedJobsRequest
+	38, // 87: dwell.v1.Inventory.ListErrorGroups:input_type -> dwell.v1.ListErrorGroupsRequest
+	42, // 88: dwell.v1.Inventory.BrowseMessages:input_type -> dwell.v1.BrowseMessagesRequest
+	44, // 89: dwell.v1.Inventory.ExportMessages:input_type -> dwell.v1.ExportMessagesRequest
+	47, // 90: dwell.v1.Inventory.SearchMessages:input_type -> dwell.v1.SearchMessagesRequest
+	49, // 91: dwell.v1.Inventory.Forecast:input_type -> dwell.v1.ForecastRequest
+	52, // 92: dwell.v1.Inventory.GetTimeline:input_type -> dwell.v1.GetTimelineRequest
+	23, // 93: dwell.v1.Inventory.Recall:output_type -> dwell.v1.MutationResponse
+	23, // 94: dwell.v1.Inventory.Reschedule:output_type -> dwell.v1.MutationResponse
+	14, // 95: dwell.v1.Inventory.MutateBatch:output_type -> dwell.v1.MutateBatchResponse
+	23, // 96: dwell.v1.Inventory.ExpireNow:output_type -> dwell.v1.MutationResponse
+	23, // 97: dwell.v1.Inventory.Retry:output_type -> dwell.v1.MutationResponse
+	57, // 98: dwell.v1.Inventory.GetOutcome:output_type -> dwell.v1.GetOutcomeResponse
+	25, // 99: dwell.v1.Inventory.RecallMatching:output_type -> dwell.v1.MutationProgress
+	25, // 100: dwell.v1.Inventory.RescheduleMatching:output_type -> dwell.v1.MutationProgress
+	25, // 101: dwell.v1.Inventory.ExpireMatching:output_type -> dwell.v1.MutationProgress
+	25, // 102: dwell.v1.Inventory.RetryMatching:output_type -> dwell.v1.MutationProgress
+	25, // 103: dwell.v1.Inventory.MoveMatching:output_type -> dwell.v1.MutationProgress
+	29, // 104: dwell.v1.Inventory.GetMessage:output_type -> dwell.v1.GetMessageResponse
+	31, // 105: dwell.v1.Inventory.GetHistory:output_type -> dwell.v1.GetHistoryResponse
+	33, // 106: dwell.v1.Inventory.GetJobHistory:output_type -> dwell.v1.GetJobHistoryResponse
+	36, // 107: dwell.v1.Inventory.ListFinishedJobs:output_type -> dwell.v1.ListFinishedJobsResponse
+	39, // 108: dwell.v1.Inventory.ListErrorGroups:output_type -> dwell.v1.ListErrorGroupsResponse
+	43, // 109: dwell.v1.Inventory.BrowseMessages:output_type -> dwell.v1.BrowseMessagesResponse
+	45, // 110: dwell.v1.Inventory.ExportMessages:output_type -> dwell.v1.ExportMessagesResponse
+	48, // 111: dwell.v1.Inventory.SearchMessages:output_type -> dwell.v1.SearchProgress
+	50, // 112: dwell.v1.Inventory.Forecast:output_type -> dwell.v1.ForecastResponse
+	53, // 113: dwell.v1.Inventory.GetTimeline:output_type -> dwell.v1.GetTimelineResponse
+	93, // [93:114] is the sub-list for method output_type
+	72, // [72:93] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_inventory_proto_init() }

@@ -525,6 +525,85 @@ func (*Timing_DelayMs) isTiming_Visible() {}
 
 func (*Timing_DueAtMs) isTiming_Visible() {}
 
+// The calendar that determines a message's due time.
+//
+// The calendar starts from the time that the message's delay or due time gives, or from now if that is unset or has
+// passed. Without a working delay, the message is due at the first open instant from then on. The due time is computed
+// once, and must be within 10 years. Later changes to the calendar do not move it, and retries ignore the calendar.
+type CalendarTiming struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The name of the calendar. Using a calendar requires no permission on it.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The recipient's IANA time zone, such as `Asia/Tokyo`. If set, it replaces the calendar's zone for hours and dates.
+	TimeZone string `protobuf:"bytes,2,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	// A delay that counts only the time during which the calendar is open, at most 10 years. If it ends at a closing time,
+	// the message is due at the next opening. Cannot be combined with `working_days`.
+	WorkingTimeMs int64 `protobuf:"varint,3,opt,name=working_time_ms,json=workingTimeMs,proto3" json:"working_time_ms,omitempty"`
+	// A delay in working days, at most 3,650. The due time moves to the first open instant, then to the same local time so
+	// many working days later, and then to the first open instant again. Not allowed if the calendar has an overnight period.
+	WorkingDays   uint32 `protobuf:"varint,4,opt,name=working_days,json=workingDays,proto3" json:"working_days,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CalendarTiming) Reset() {
+	*x = CalendarTiming{}
+	mi := &file_dwell_v1_message_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CalendarTiming) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CalendarTiming) ProtoMessage() {}
+
+func (x *CalendarTiming) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_message_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CalendarTiming.ProtoReflect.Descriptor instead.
+func (*CalendarTiming) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_message_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CalendarTiming) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CalendarTiming) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
+func (x *CalendarTiming) GetWorkingTimeMs() int64 {
+	if x != nil {
+		return x.WorkingTimeMs
+	}
+	return 0
+}
+
+func (x *CalendarTiming) GetWorkingDays() uint32 {
+	if x != nil {
+		return x.WorkingDays
+	}
+	return 0
+}
+
 // The identifier of a stored message, unique for the lifetime of its namespace.
 type Handle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -541,7 +620,7 @@ type Handle struct {
 
 func (x *Handle) Reset() {
 	*x = Handle{}
-	mi := &file_dwell_v1_message_proto_msgTypes[2]
+	mi := &file_dwell_v1_message_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -553,7 +632,7 @@ func (x *Handle) String() string {
 func (*Handle) ProtoMessage() {}
 
 func (x *Handle) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_message_proto_msgTypes[2]
+	mi := &file_dwell_v1_message_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -566,7 +645,7 @@ func (x *Handle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Handle.ProtoReflect.Descriptor instead.
 func (*Handle) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_message_proto_rawDescGZIP(), []int{2}
+	return file_dwell_v1_message_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Handle) GetNamespace() string {
@@ -604,7 +683,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_dwell_v1_message_proto_msgTypes[3]
+	mi := &file_dwell_v1_message_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +695,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_message_proto_msgTypes[3]
+	mi := &file_dwell_v1_message_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +708,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_message_proto_rawDescGZIP(), []int{3}
+	return file_dwell_v1_message_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Lease) GetSequence() uint64 {
@@ -687,7 +766,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_dwell_v1_message_proto_msgTypes[4]
+	mi := &file_dwell_v1_message_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +778,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_message_proto_msgTypes[4]
+	mi := &file_dwell_v1_message_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +791,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_message_proto_rawDescGZIP(), []int{4}
+	return file_dwell_v1_message_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Delivery) GetHandle() *Handle {
@@ -840,7 +919,7 @@ type Death struct {
 
 func (x *Death) Reset() {
 	*x = Death{}
-	mi := &file_dwell_v1_message_proto_msgTypes[5]
+	mi := &file_dwell_v1_message_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +931,7 @@ func (x *Death) String() string {
 func (*Death) ProtoMessage() {}
 
 func (x *Death) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_message_proto_msgTypes[5]
+	mi := &file_dwell_v1_message_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +944,7 @@ func (x *Death) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Death.ProtoReflect.Descriptor instead.
 func (*Death) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_message_proto_rawDescGZIP(), []int{5}
+	return file_dwell_v1_message_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Death) GetQueue() string {
@@ -990,7 +1069,12 @@ const file_dwell_v1_message_proto_rawDesc = "" +
 	"\avisibleB\t\n" +
 	"\a_ttl_msB\x10\n" +
 	"\x0e_expires_at_msB\x0e\n" +
-	"\f_ttl_from_ms\"X\n" +
+	"\f_ttl_from_ms\"\x8c\x01\n" +
+	"\x0eCalendarTiming\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\ttime_zone\x18\x02 \x01(\tR\btimeZone\x12&\n" +
+	"\x0fworking_time_ms\x18\x03 \x01(\x03R\rworkingTimeMs\x12!\n" +
+	"\fworking_days\x18\x04 \x01(\rR\vworkingDays\"X\n" +
 	"\x06Handle\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +
@@ -1073,26 +1157,27 @@ func file_dwell_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_dwell_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_dwell_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_dwell_v1_message_proto_goTypes = []any{
-	(HeaderType)(0),   // 0: dwell.v1.HeaderType
-	(DeathReason)(0),  // 1: dwell.v1.DeathReason
-	(MessageState)(0), // 2: dwell.v1.MessageState
-	(*Message)(nil),   // 3: dwell.v1.Message
-	(*Timing)(nil),    // 4: dwell.v1.Timing
-	(*Handle)(nil),    // 5: dwell.v1.Handle
-	(*Lease)(nil),     // 6: dwell.v1.Lease
-	(*Delivery)(nil),  // 7: dwell.v1.Delivery
-	(*Death)(nil),     // 8: dwell.v1.Death
-	nil,               // 9: dwell.v1.Message.HeadersEntry
-	nil,               // 10: dwell.v1.Message.HeaderTypesEntry
+	(HeaderType)(0),        // 0: dwell.v1.HeaderType
+	(DeathReason)(0),       // 1: dwell.v1.DeathReason
+	(MessageState)(0),      // 2: dwell.v1.MessageState
+	(*Message)(nil),        // 3: dwell.v1.Message
+	(*Timing)(nil),         // 4: dwell.v1.Timing
+	(*CalendarTiming)(nil), // 5: dwell.v1.CalendarTiming
+	(*Handle)(nil),         // 6: dwell.v1.Handle
+	(*Lease)(nil),          // 7: dwell.v1.Lease
+	(*Delivery)(nil),       // 8: dwell.v1.Delivery
+	(*Death)(nil),          // 9: dwell.v1.Death
+	nil,                    // 10: dwell.v1.Message.HeadersEntry
+	nil,                    // 11: dwell.v1.Message.HeaderTypesEntry
 }
 var file_dwell_v1_message_proto_depIdxs = []int32{
-	9,  // 0: dwell.v1.Message.headers:type_name -> dwell.v1.Message.HeadersEntry
-	10, // 1: dwell.v1.Message.header_types:type_name -> dwell.v1.Message.HeaderTypesEntry
-	5,  // 2: dwell.v1.Delivery.handle:type_name -> dwell.v1.Handle
+	10, // 0: dwell.v1.Message.headers:type_name -> dwell.v1.Message.HeadersEntry
+	11, // 1: dwell.v1.Message.header_types:type_name -> dwell.v1.Message.HeaderTypesEntry
+	6,  // 2: dwell.v1.Delivery.handle:type_name -> dwell.v1.Handle
 	3,  // 3: dwell.v1.Delivery.message:type_name -> dwell.v1.Message
-	8,  // 4: dwell.v1.Delivery.deaths:type_name -> dwell.v1.Death
+	9,  // 4: dwell.v1.Delivery.deaths:type_name -> dwell.v1.Death
 	1,  // 5: dwell.v1.Death.reason:type_name -> dwell.v1.DeathReason
 	0,  // 6: dwell.v1.Message.HeaderTypesEntry.value:type_name -> dwell.v1.HeaderType
 	7,  // [7:7] is the sub-list for method output_type
@@ -1117,7 +1202,7 @@ func file_dwell_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_message_proto_rawDesc), len(file_dwell_v1_message_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -379,6 +379,13 @@ type PublishMessage struct {
 	// The IP address and port of the client for which a gateway publishes on a shared `PublishStream`. The audit log shows
 	// it with the gateway's own address. It is not stored, and other calls ignore it.
 	ClientAddress string `protobuf:"bytes,13,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
+	// Optional. The calendar that moves the due time into its open hours, or counts a delay in them. A queue's default
+	// delay does not apply to such a message. Cannot be combined with `OnConflict.max_wait_ms`.
+	//
+	// The request fails with `NOT_FOUND` if the calendar does not exist, and with `INVALID_ARGUMENT` if it cannot compute
+	// a due time before the message's expiry. That is so even with `independent`. A client that batches unrelated messages
+	// must then resend them separately.
+	Calendar      *CalendarTiming `protobuf:"bytes,14,opt,name=calendar,proto3" json:"calendar,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -502,6 +509,13 @@ func (x *PublishMessage) GetClientAddress() string {
 		return x.ClientAddress
 	}
 	return ""
+}
+
+func (x *PublishMessage) GetCalendar() *CalendarTiming {
+	if x != nil {
+		return x.Calendar
+	}
+	return nil
 }
 
 // A rule for publishing a message whose ID may already be in the queue.
@@ -817,7 +831,11 @@ type PublishResult struct {
 	// With `PUBLISH_OUTCOME_REJECTED`, the text of an error: the number of messages in each state, the limit that was
 	// reached, and the remedy. It describes the queue at the time of the response, and its wording can change. Empty if
 	// the user may not see the queue.
-	Explanation   string `protobuf:"bytes,8,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	Explanation string `protobuf:"bytes,8,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	// The due time that `PublishMessage.calendar` resulted in, or 0 if the message had no calendar or was not stored. A
+	// request that repeats a producer sequence number gets the original value, and so does a duplicate by `dedupe_id`.
+	// With `on_conflict`, this is the due time of the message that now waits.
+	DueAtMs       int64 `protobuf:"varint,9,opt,name=due_at_ms,json=dueAtMs,proto3" json:"due_at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -906,6 +924,13 @@ func (x *PublishResult) GetExplanation() string {
 		return x.Explanation
 	}
 	return ""
+}
+
+func (x *PublishResult) GetDueAtMs() int64 {
+	if x != nil {
+		return x.DueAtMs
+	}
+	return 0
 }
 
 // The result for one additional queue that a message was routed to.
@@ -3939,7 +3964,7 @@ var File_dwell_v1_messages_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\n" +
-	"\x17dwell/v1/messages.proto\x12\bdwell.v1\x1a\x15dwell/v1/errors.proto\x1a\x16dwell/v1/message.proto\"\xdb\x03\n" +
+	"\x17dwell/v1/messages.proto\x12\bdwell.v1\x1a\x15dwell/v1/errors.proto\x1a\x16dwell/v1/message.proto\"\x91\x04\n" +
 	"\x0ePublishMessage\x12\x1f\n" +
 	"\vrouting_key\x18\x01 \x01(\tR\n" +
 	"routingKey\x12+\n" +
@@ -3956,7 +3981,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05queue\x18\v \x01(\tR\x05queue\x125\n" +
 	"\von_conflict\x18\f \x01(\v2\x14.dwell.v1.OnConflictR\n" +
 	"onConflict\x12%\n" +
-	"\x0eclient_address\x18\r \x01(\tR\rclientAddress\"^\n" +
+	"\x0eclient_address\x18\r \x01(\tR\rclientAddress\x124\n" +
+	"\bcalendar\x18\x0e \x01(\v2\x18.dwell.v1.CalendarTimingR\bcalendar\"^\n" +
 	"\n" +
 	"OnConflict\x120\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x18.dwell.v1.ConflictActionR\x06action\x12\x1e\n" +
@@ -3974,7 +4000,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x11previous_position\x18\x05 \x01(\fR\x10previousPosition\"\x84\x01\n" +
 	"\x0ePublishRequest\x124\n" +
 	"\bmessages\x18\x02 \x03(\v2\x18.dwell.v1.PublishMessageR\bmessages\x126\n" +
-	"\bproducer\x18\x03 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\xfb\x02\n" +
+	"\bproducer\x18\x03 \x01(\v2\x1a.dwell.v1.ProducerSequenceR\bproducerJ\x04\b\x01\x10\x02\"\x97\x03\n" +
 	"\rPublishResult\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x122\n" +
@@ -3986,7 +4012,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"rejectedBy\x12>\n" +
 	"\x0eoriginal_state\x18\x06 \x01(\x0e2\x17.dwell.v1.OriginalStateR\roriginalState\x124\n" +
 	"\bconflict\x18\a \x01(\v2\x18.dwell.v1.ConflictResultR\bconflict\x12 \n" +
-	"\vexplanation\x18\b \x01(\tR\vexplanation\"\xcb\x01\n" +
+	"\vexplanation\x18\b \x01(\tR\vexplanation\x12\x1a\n" +
+	"\tdue_at_ms\x18\t \x01(\x03R\adueAtMs\"\xcb\x01\n" +
 	"\vPublishCopy\x12(\n" +
 	"\x06handle\x18\x01 \x01(\v2\x10.dwell.v1.HandleR\x06handle\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x12>\n" +
@@ -4318,100 +4345,102 @@ var file_dwell_v1_messages_proto_goTypes = []any{
 	(*TransactResponse)(nil),       // 52: dwell.v1.TransactResponse
 	(*Message)(nil),                // 53: dwell.v1.Message
 	(*Timing)(nil),                 // 54: dwell.v1.Timing
-	(*Handle)(nil),                 // 55: dwell.v1.Handle
-	(*Failure)(nil),                // 56: dwell.v1.Failure
-	(*Lease)(nil),                  // 57: dwell.v1.Lease
-	(*Delivery)(nil),               // 58: dwell.v1.Delivery
+	(*CalendarTiming)(nil),         // 55: dwell.v1.CalendarTiming
+	(*Handle)(nil),                 // 56: dwell.v1.Handle
+	(*Failure)(nil),                // 57: dwell.v1.Failure
+	(*Lease)(nil),                  // 58: dwell.v1.Lease
+	(*Delivery)(nil),               // 59: dwell.v1.Delivery
 }
 var file_dwell_v1_messages_proto_depIdxs = []int32{
 	53, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
 	54, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
 	6,  // 2: dwell.v1.PublishMessage.on_conflict:type_name -> dwell.v1.OnConflict
-	0,  // 3: dwell.v1.OnConflict.action:type_name -> dwell.v1.ConflictAction
-	1,  // 4: dwell.v1.ConflictResult.outcome:type_name -> dwell.v1.ConflictOutcome
-	5,  // 5: dwell.v1.PublishRequest.messages:type_name -> dwell.v1.PublishMessage
-	8,  // 6: dwell.v1.PublishRequest.producer:type_name -> dwell.v1.ProducerSequence
-	55, // 7: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
-	3,  // 8: dwell.v1.PublishResult.outcome:type_name -> dwell.v1.PublishOutcome
-	11, // 9: dwell.v1.PublishResult.additional:type_name -> dwell.v1.PublishCopy
-	2,  // 10: dwell.v1.PublishResult.original_state:type_name -> dwell.v1.OriginalState
-	7,  // 11: dwell.v1.PublishResult.conflict:type_name -> dwell.v1.ConflictResult
-	55, // 12: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
-	2,  // 13: dwell.v1.PublishCopy.original_state:type_name -> dwell.v1.OriginalState
-	7,  // 14: dwell.v1.PublishCopy.conflict:type_name -> dwell.v1.ConflictResult
-	10, // 15: dwell.v1.PublishResponse.results:type_name -> dwell.v1.PublishResult
-	9,  // 16: dwell.v1.PublishStreamRequest.publish:type_name -> dwell.v1.PublishRequest
-	12, // 17: dwell.v1.PublishStreamResponse.confirmed:type_name -> dwell.v1.PublishResponse
-	56, // 18: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
-	16, // 19: dwell.v1.ConsumeRequest.attach:type_name -> dwell.v1.Attach
-	18, // 20: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
-	19, // 21: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
-	20, // 22: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
-	21, // 23: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
-	22, // 24: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
-	23, // 25: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
-	17, // 26: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
-	57, // 27: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
-	57, // 28: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
-	57, // 29: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
-	57, // 30: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
-	27, // 31: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
-	30, // 32: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
-	31, // 33: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
-	26, // 34: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
-	25, // 35: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
-	28, // 36: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
-	29, // 37: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
-	56, // 38: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
-	57, // 39: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
-	57, // 40: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
-	4,  // 41: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
-	58, // 42: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
-	57, // 43: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
-	56, // 44: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
-	58, // 45: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
-	57, // 46: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
-	57, // 47: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
-	57, // 48: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
-	57, // 49: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
-	57, // 50: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
-	57, // 51: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
-	44, // 52: dwell.v1.ListProducersResponse.producers:type_name -> dwell.v1.DurableProducer
-	49, // 53: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
-	57, // 54: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
-	50, // 55: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
-	5,  // 56: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
-	8,  // 57: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
-	10, // 58: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
-	9,  // 59: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
-	13, // 60: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
-	15, // 61: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
-	32, // 62: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
-	34, // 63: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
-	36, // 64: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
-	38, // 65: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
-	51, // 66: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
-	40, // 67: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
-	42, // 68: dwell.v1.Messages.ListProducers:input_type -> dwell.v1.ListProducersRequest
-	45, // 69: dwell.v1.Messages.DeleteProducer:input_type -> dwell.v1.DeleteProducerRequest
-	47, // 70: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
-	12, // 71: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
-	14, // 72: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
-	24, // 73: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
-	33, // 74: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
-	35, // 75: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
-	37, // 76: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
-	39, // 77: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
-	52, // 78: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
-	41, // 79: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
-	43, // 80: dwell.v1.Messages.ListProducers:output_type -> dwell.v1.ListProducersResponse
-	46, // 81: dwell.v1.Messages.DeleteProducer:output_type -> dwell.v1.DeleteProducerResponse
-	48, // 82: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
-	71, // [71:83] is the sub-list for method output_type
-	59, // [59:71] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	55, // 3: dwell.v1.PublishMessage.calendar:type_name -> dwell.v1.CalendarTiming
+	0,  // 4: dwell.v1.OnConflict.action:type_name -> dwell.v1.ConflictAction
+	1,  // 5: dwell.v1.ConflictResult.outcome:type_name -> dwell.v1.ConflictOutcome
+	5,  // 6: dwell.v1.PublishRequest.messages:type_name -> dwell.v1.PublishMessage
+	8,  // 7: dwell.v1.PublishRequest.producer:type_name -> dwell.v1.ProducerSequence
+	56, // 8: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
+	3,  // 9: dwell.v1.PublishResult.outcome:type_name -> dwell.v1.PublishOutcome
+	11, // 10: dwell.v1.PublishResult.additional:type_name -> dwell.v1.PublishCopy
+	2,  // 11: dwell.v1.PublishResult.original_state:type_name -> dwell.v1.OriginalState
+	7,  // 12: dwell.v1.PublishResult.conflict:type_name -> dwell.v1.ConflictResult
+	56, // 13: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
+	2,  // 14: dwell.v1.PublishCopy.original_state:type_name -> dwell.v1.OriginalState
+	7,  // 15: dwell.v1.PublishCopy.conflict:type_name -> dwell.v1.ConflictResult
+	10, // 16: dwell.v1.PublishResponse.results:type_name -> dwell.v1.PublishResult
+	9,  // 17: dwell.v1.PublishStreamRequest.publish:type_name -> dwell.v1.PublishRequest
+	12, // 18: dwell.v1.PublishStreamResponse.confirmed:type_name -> dwell.v1.PublishResponse
+	57, // 19: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
+	16, // 20: dwell.v1.ConsumeRequest.attach:type_name -> dwell.v1.Attach
+	18, // 21: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
+	19, // 22: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
+	20, // 23: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
+	21, // 24: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
+	22, // 25: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
+	23, // 26: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
+	17, // 27: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
+	58, // 28: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
+	58, // 29: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
+	58, // 30: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
+	58, // 31: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
+	27, // 32: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
+	30, // 33: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
+	31, // 34: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
+	26, // 35: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
+	25, // 36: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
+	28, // 37: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
+	29, // 38: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
+	57, // 39: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
+	58, // 40: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
+	58, // 41: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
+	4,  // 42: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
+	59, // 43: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
+	58, // 44: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
+	57, // 45: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
+	59, // 46: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
+	58, // 47: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
+	58, // 48: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
+	58, // 49: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
+	58, // 50: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
+	58, // 51: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
+	58, // 52: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
+	44, // 53: dwell.v1.ListProducersResponse.producers:type_name -> dwell.v1.DurableProducer
+	49, // 54: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
+	58, // 55: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
+	50, // 56: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
+	5,  // 57: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
+	8,  // 58: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
+	10, // 59: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
+	9,  // 60: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
+	13, // 61: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
+	15, // 62: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
+	32, // 63: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
+	34, // 64: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
+	36, // 65: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
+	38, // 66: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
+	51, // 67: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
+	40, // 68: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
+	42, // 69: dwell.v1.Messages.ListProducers:input_type -> dwell.v1.ListProducersRequest
+	45, // 70: dwell.v1.Messages.DeleteProducer:input_type -> dwell.v1.DeleteProducerRequest
+	47, // 71: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
+	12, // 72: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
+	14, // 73: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
+	24, // 74: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
+	33, // 75: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
+	35, // 76: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
+	37, // 77: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
+	39, // 78: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
+	52, // 79: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
+	41, // 80: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
+	43, // 81: dwell.v1.Messages.ListProducers:output_type -> dwell.v1.ListProducersResponse
+	46, // 82: dwell.v1.Messages.DeleteProducer:output_type -> dwell.v1.DeleteProducerResponse
+	48, // 83: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
+	72, // [72:84] is the sub-list for method output_type
+	60, // [60:72] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_messages_proto_init() }

@@ -38,6 +38,8 @@ const (
 	QueueStatus_QUEUE_STATUS_LATE QueueStatus = 1
 	// The queue or its namespace is paused.
 	QueueStatus_QUEUE_STATUS_PAUSED QueueStatus = 3
+	// The queue's calendar is closed. Its messages wait for `QueueHealth.opens_at_ms`, and are not late.
+	QueueStatus_QUEUE_STATUS_CLOSED QueueStatus = 7
 	// Messages are ready but not late, or they are scheduled and the queue has no workers.
 	QueueStatus_QUEUE_STATUS_WAITING QueueStatus = 4
 	// No message is waiting, except to expire in a delay queue.
@@ -52,6 +54,7 @@ var (
 		2: "QUEUE_STATUS_FAILING",
 		1: "QUEUE_STATUS_LATE",
 		3: "QUEUE_STATUS_PAUSED",
+		7: "QUEUE_STATUS_CLOSED",
 		4: "QUEUE_STATUS_WAITING",
 		5: "QUEUE_STATUS_HEALTHY",
 	}
@@ -61,6 +64,7 @@ var (
 		"QUEUE_STATUS_FAILING":     2,
 		"QUEUE_STATUS_LATE":        1,
 		"QUEUE_STATUS_PAUSED":      3,
+		"QUEUE_STATUS_CLOSED":      7,
 		"QUEUE_STATUS_WAITING":     4,
 		"QUEUE_STATUS_HEALTHY":     5,
 	}
@@ -101,7 +105,7 @@ const (
 	WaitCause_WAIT_CAUSE_UNSPECIFIED WaitCause = 0
 	// No consumer is connected, and no client is receiving messages.
 	WaitCause_WAIT_CAUSE_NO_CONSUMERS WaitCause = 1
-	// The queue is paused.
+	// The queue is paused, indefinitely or until `QueueSettings.paused_until_ms`.
 	WaitCause_WAIT_CAUSE_PAUSED WaitCause = 2
 	// The queue has reached `concurrency_max`, or the message's group has reached `group_concurrency_max`.
 	WaitCause_WAIT_CAUSE_CONCURRENCY_LIMIT WaitCause = 3
@@ -144,6 +148,8 @@ const (
 	WaitCause_WAIT_CAUSE_SCHEDULE_FAILING WaitCause = 20
 	// At least 10% of the attempts in about the last 5 minutes failed.
 	WaitCause_WAIT_CAUSE_FAILED_ATTEMPTS WaitCause = 21
+	// The queue's calendar is closed.
+	WaitCause_WAIT_CAUSE_CLOSED WaitCause = 22
 )
 
 // Enum value maps for WaitCause.
@@ -171,6 +177,7 @@ var (
 		19: "WAIT_CAUSE_ABANDONED_MESSAGES",
 		20: "WAIT_CAUSE_SCHEDULE_FAILING",
 		21: "WAIT_CAUSE_FAILED_ATTEMPTS",
+		22: "WAIT_CAUSE_CLOSED",
 	}
 	WaitCause_value = map[string]int32{
 		"WAIT_CAUSE_UNSPECIFIED":        0,
@@ -195,6 +202,7 @@ var (
 		"WAIT_CAUSE_ABANDONED_MESSAGES": 19,
 		"WAIT_CAUSE_SCHEDULE_FAILING":   20,
 		"WAIT_CAUSE_FAILED_ATTEMPTS":    21,
+		"WAIT_CAUSE_CLOSED":             22,
 	}
 )
 
@@ -307,8 +315,11 @@ type QueueHealth struct {
 	// The number of those attempts that failed. Unlike `QueueCounts.failed`, this includes the attempts of messages that
 	// were then retried or dead-lettered.
 	RecentFailures uint64 `protobuf:"varint,6,opt,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The time at which delivery resumes, if the queue's calendar is closed or `paused_until_ms` has not passed. It is 0 if
+	// the queue is open, is paused without an end, or does not open within 10 years.
+	OpensAtMs     int64 `protobuf:"varint,7,opt,name=opens_at_ms,json=opensAtMs,proto3" json:"opens_at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueHealth) Reset() {
@@ -379,6 +390,13 @@ func (x *QueueHealth) GetRecentAttempts() uint64 {
 func (x *QueueHealth) GetRecentFailures() uint64 {
 	if x != nil {
 		return x.RecentFailures
+	}
+	return 0
+}
+
+func (x *QueueHealth) GetOpensAtMs() int64 {
+	if x != nil {
+		return x.OpensAtMs
 	}
 	return 0
 }
@@ -1019,14 +1037,15 @@ var File_dwell_v1_queue_health_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\n" +
-	"\x1bdwell/v1/queue_health.proto\x12\bdwell.v1\"\x88\x02\n" +
+	"\x1bdwell/v1/queue_health.proto\x12\bdwell.v1\"\xa8\x02\n" +
 	"\vQueueHealth\x12-\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x15.dwell.v1.QueueStatusR\x06status\x12)\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x13.dwell.v1.WaitCauseR\x05cause\x12 \n" +
 	"\vexplanation\x18\x03 \x01(\tR\vexplanation\x12+\n" +
 	"\x11blocking_sequence\x18\x04 \x01(\x04R\x10blockingSequence\x12'\n" +
 	"\x0frecent_attempts\x18\x05 \x01(\x04R\x0erecentAttempts\x12'\n" +
-	"\x0frecent_failures\x18\x06 \x01(\x04R\x0erecentFailures\"\x84\x01\n" +
+	"\x0frecent_failures\x18\x06 \x01(\x04R\x0erecentFailures\x12\x1e\n" +
+	"\vopens_at_ms\x18\a \x01(\x03R\topensAtMs\"\x84\x01\n" +
 	"\n" +
 	"QueueRates\x12\x1c\n" +
 	"\tpublished\x18\x01 \x01(\x01R\tpublished\x12\x1c\n" +
@@ -1070,15 +1089,16 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\n" +
 	"DelayQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xc3\x01\n" +
+	"\bmessages\x18\x02 \x01(\x04R\bmessages*\xdc\x01\n" +
 	"\vQueueStatus\x12\x1c\n" +
 	"\x18QUEUE_STATUS_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14QUEUE_STATUS_STALLED\x10\x06\x12\x18\n" +
 	"\x14QUEUE_STATUS_FAILING\x10\x02\x12\x15\n" +
 	"\x11QUEUE_STATUS_LATE\x10\x01\x12\x17\n" +
-	"\x13QUEUE_STATUS_PAUSED\x10\x03\x12\x18\n" +
+	"\x13QUEUE_STATUS_PAUSED\x10\x03\x12\x17\n" +
+	"\x13QUEUE_STATUS_CLOSED\x10\a\x12\x18\n" +
 	"\x14QUEUE_STATUS_WAITING\x10\x04\x12\x18\n" +
-	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\x9a\x05\n" +
+	"\x14QUEUE_STATUS_HEALTHY\x10\x05*\xb1\x05\n" +
 	"\tWaitCause\x12\x1a\n" +
 	"\x16WAIT_CAUSE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17WAIT_CAUSE_NO_CONSUMERS\x10\x01\x12\x15\n" +
@@ -1102,7 +1122,8 @@ const file_dwell_v1_queue_health_proto_rawDesc = "" +
 	"\x1cWAIT_CAUSE_RETAINED_MESSAGES\x10\x12\x12!\n" +
 	"\x1dWAIT_CAUSE_ABANDONED_MESSAGES\x10\x13\x12\x1f\n" +
 	"\x1bWAIT_CAUSE_SCHEDULE_FAILING\x10\x14\x12\x1e\n" +
-	"\x1aWAIT_CAUSE_FAILED_ATTEMPTS\x10\x15*\xc1\x01\n" +
+	"\x1aWAIT_CAUSE_FAILED_ATTEMPTS\x10\x15\x12\x15\n" +
+	"\x11WAIT_CAUSE_CLOSED\x10\x16*\xc1\x01\n" +
 	"\rConsumerState\x12\x1e\n" +
 	"\x1aCONSUMER_STATE_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSUMER_STATE_AVAILABLE\x10\x01\x12\x17\n" +

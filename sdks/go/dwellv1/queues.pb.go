@@ -519,8 +519,17 @@ type QueueSettings struct {
 	// From 100 ms to 10 years. It covers waiting, running and retries, but not the wait for a rate limit. It affects only
 	// the queue's status, and never delivery.
 	StalledAfterMs int64 `protobuf:"varint,32,opt,name=stalled_after_ms,json=stalledAfterMs,proto3" json:"stalled_after_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The calendar during whose open hours messages are delivered. If empty, the queue is always open.
+	//
+	// The calendar must exist, and its own time zone applies. While it is closed, no message is leased or pushed, not even
+	// for a retry. Leases continue, so a prefetched message may run later. Messages still expire.
+	Calendar string `protobuf:"bytes,33,opt,name=calendar,proto3" json:"calendar,omitempty"`
+	// The time until which no messages are delivered. Delivery then resumes by itself, unless `paused` is set.
+	//
+	// A time that has passed has no effect, and is still reported. Messages still expire.
+	PausedUntilMs int64 `protobuf:"varint,34,opt,name=paused_until_ms,json=pausedUntilMs,proto3" json:"paused_until_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -766,6 +775,20 @@ func (x *QueueSettings) GetPush() *PushSettings {
 func (x *QueueSettings) GetStalledAfterMs() int64 {
 	if x != nil {
 		return x.StalledAfterMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetCalendar() string {
+	if x != nil {
+		return x.Calendar
+	}
+	return ""
+}
+
+func (x *QueueSettings) GetPausedUntilMs() int64 {
+	if x != nil {
+		return x.PausedUntilMs
 	}
 	return 0
 }
@@ -1629,7 +1652,8 @@ type Queue struct {
 	Deliverable uint64 `protobuf:"varint,26,opt,name=deliverable,proto3" json:"deliverable,omitempty"`
 	// The size of the queue's message history, in bytes.
 	HistoryBytes uint64 `protobuf:"varint,27,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
-	// The time at which the oldest ready message became ready, or 0 if there is none. Its age is the queue's lateness.
+	// The time at which the oldest ready message became ready, or at which the queue last opened or was resumed if that is
+	// later. Its age is the queue's lateness. It is 0 if no message is ready, or while the queue is paused or closed.
 	OldestDueAtMs int64 `protobuf:"varint,28,opt,name=oldest_due_at_ms,json=oldestDueAtMs,proto3" json:"oldest_due_at_ms,omitempty"`
 	// True if a message that may have crashed a consumer waits for an idle consumer, so that it can run alone.
 	HasSuspect bool `protobuf:"varint,35,opt,name=has_suspect,json=hasSuspect,proto3" json:"has_suspect,omitempty"`
@@ -2504,8 +2528,7 @@ var File_dwell_v1_queues_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\x1a\x1bdwell/v1/queue_health.proto\"\xd5\n" +
-	"\n" +
+	"\x15dwell/v1/queues.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\x1a\x1bdwell/v1/queue_health.proto\"\x99\v\n" +
 	"\rQueueSettings\x12(\n" +
 	"\x10lease_timeout_ms\x18\x01 \x01(\x03R\x0eleaseTimeoutMs\x12(\n" +
 	"\x10default_delay_ms\x18\x03 \x01(\x03R\x0edefaultDelayMs\x12$\n" +
@@ -2542,7 +2565,9 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\ahistory\x18\x1d \x01(\v2\x19.dwell.v1.HistorySettingsR\ahistory\x120\n" +
 	"\x06failed\x18\x1e \x01(\v2\x18.dwell.v1.FailedSettingsR\x06failed\x12*\n" +
 	"\x04push\x18\x1f \x01(\v2\x16.dwell.v1.PushSettingsR\x04push\x12(\n" +
-	"\x10stalled_after_ms\x18  \x01(\x03R\x0estalledAfterMsB\x0f\n" +
+	"\x10stalled_after_ms\x18  \x01(\x03R\x0estalledAfterMs\x12\x1a\n" +
+	"\bcalendar\x18! \x01(\tR\bcalendar\x12&\n" +
+	"\x0fpaused_until_ms\x18\" \x01(\x03R\rpausedUntilMsB\x0f\n" +
 	"\r_priority_maxJ\x04\b\x02\x10\x03\"\xed\x03\n" +
 	"\fPushSettings\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12 \n" +

@@ -48,6 +48,7 @@ type QueuesClient interface {
 	//
 	// - `ALREADY_EXISTS`: The queue exists with the same version and different settings.
 	// - `FAILED_PRECONDITION`: The queue exists, and an immutable setting differs.
+	// - `NOT_FOUND`: The calendar does not exist.
 	// - `INVALID_ARGUMENT`: The name or a setting is invalid.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 100,000 queues.
 	DeclareQueue(ctx context.Context, in *DeclareQueueRequest, opts ...grpc.CallOption) (*DeclareQueueResponse, error)
@@ -55,7 +56,7 @@ type QueuesClient interface {
 	//
 	// Errors:
 	//
-	// - `NOT_FOUND`: The queue does not exist.
+	// - `NOT_FOUND`: The queue or the calendar does not exist.
 	// - `INVALID_ARGUMENT`: A field name is unknown or is `amqp`, or a value is invalid.
 	// - `FAILED_PRECONDITION`: The request changes `priority_max` or `single_active_consumer`, which are immutable.
 	UpdateQueue(ctx context.Context, in *UpdateQueueRequest, opts ...grpc.CallOption) (*UpdateQueueResponse, error)
@@ -201,6 +202,7 @@ type QueuesServer interface {
 	//
 	// - `ALREADY_EXISTS`: The queue exists with the same version and different settings.
 	// - `FAILED_PRECONDITION`: The queue exists, and an immutable setting differs.
+	// - `NOT_FOUND`: The calendar does not exist.
 	// - `INVALID_ARGUMENT`: The name or a setting is invalid.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 100,000 queues.
 	DeclareQueue(context.Context, *DeclareQueueRequest) (*DeclareQueueResponse, error)
@@ -208,7 +210,7 @@ type QueuesServer interface {
 	//
 	// Errors:
 	//
-	// - `NOT_FOUND`: The queue does not exist.
+	// - `NOT_FOUND`: The queue or the calendar does not exist.
 	// - `INVALID_ARGUMENT`: A field name is unknown or is `amqp`, or a value is invalid.
 	// - `FAILED_PRECONDITION`: The request changes `priority_max` or `single_active_consumer`, which are immutable.
 	UpdateQueue(context.Context, *UpdateQueueRequest) (*UpdateQueueResponse, error)

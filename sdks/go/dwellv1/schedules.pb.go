@@ -23,6 +23,72 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The policy for a due time at which a schedule's calendar is closed.
+//
+// Only `WHEN_CLOSED_SKIP` considers the calendar's hours. The others consider only whether the date is a working day, and
+// keep the local time. Due times that are moved onto the same instant fire once. One that would move by more than
+// 100 days is skipped. A schedule that moves needs a list of dates, or a cron expression or calendar interval in the
+// calendar's time zone.
+type WhenClosed int32
+
+const (
+	// Defaults to `WHEN_CLOSED_SKIP` if the schedule has a calendar.
+	WhenClosed_WHEN_CLOSED_UNSPECIFIED WhenClosed = 0
+	// Skips a due time at which the calendar is closed.
+	WhenClosed_WHEN_CLOSED_SKIP WhenClosed = 1
+	// Skips a due time whose date is not a working day.
+	WhenClosed_WHEN_CLOSED_SKIP_DAY WhenClosed = 2
+	// Moves a due time whose date is not a working day to the next working day.
+	WhenClosed_WHEN_CLOSED_NEXT_DAY WhenClosed = 3
+	// Moves a due time whose date is not a working day to the previous working day.
+	WhenClosed_WHEN_CLOSED_PREVIOUS_DAY WhenClosed = 4
+)
+
+// Enum value maps for WhenClosed.
+var (
+	WhenClosed_name = map[int32]string{
+		0: "WHEN_CLOSED_UNSPECIFIED",
+		1: "WHEN_CLOSED_SKIP",
+		2: "WHEN_CLOSED_SKIP_DAY",
+		3: "WHEN_CLOSED_NEXT_DAY",
+		4: "WHEN_CLOSED_PREVIOUS_DAY",
+	}
+	WhenClosed_value = map[string]int32{
+		"WHEN_CLOSED_UNSPECIFIED":  0,
+		"WHEN_CLOSED_SKIP":         1,
+		"WHEN_CLOSED_SKIP_DAY":     2,
+		"WHEN_CLOSED_NEXT_DAY":     3,
+		"WHEN_CLOSED_PREVIOUS_DAY": 4,
+	}
+)
+
+func (x WhenClosed) Enum() *WhenClosed {
+	p := new(WhenClosed)
+	*p = x
+	return p
+}
+
+func (x WhenClosed) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WhenClosed) Descriptor() protoreflect.EnumDescriptor {
+	return file_dwell_v1_schedules_proto_enumTypes[0].Descriptor()
+}
+
+func (WhenClosed) Type() protoreflect.EnumType {
+	return &file_dwell_v1_schedules_proto_enumTypes[0]
+}
+
+func (x WhenClosed) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WhenClosed.Descriptor instead.
+func (WhenClosed) EnumDescriptor() ([]byte, []int) {
+	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{0}
+}
+
 // The policy for a due time at which a schedule's previous run is unfinished.
 //
 // A run is unfinished while any copy of its message, or a message with the same `message_id` in the same queue, is
@@ -63,11 +129,11 @@ func (x Overlap) String() string {
 }
 
 func (Overlap) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_schedules_proto_enumTypes[0].Descriptor()
+	return file_dwell_v1_schedules_proto_enumTypes[1].Descriptor()
 }
 
 func (Overlap) Type() protoreflect.EnumType {
-	return &file_dwell_v1_schedules_proto_enumTypes[0]
+	return &file_dwell_v1_schedules_proto_enumTypes[1]
 }
 
 func (x Overlap) Number() protoreflect.EnumNumber {
@@ -76,7 +142,7 @@ func (x Overlap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overlap.Descriptor instead.
 func (Overlap) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{0}
+	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{1}
 }
 
 // The policy for firings that were missed because no node was able to run the schedule on time.
@@ -120,11 +186,11 @@ func (x Misfire) String() string {
 }
 
 func (Misfire) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_schedules_proto_enumTypes[1].Descriptor()
+	return file_dwell_v1_schedules_proto_enumTypes[2].Descriptor()
 }
 
 func (Misfire) Type() protoreflect.EnumType {
-	return &file_dwell_v1_schedules_proto_enumTypes[1]
+	return &file_dwell_v1_schedules_proto_enumTypes[2]
 }
 
 func (x Misfire) Number() protoreflect.EnumNumber {
@@ -133,7 +199,7 @@ func (x Misfire) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Misfire.Descriptor instead.
 func (Misfire) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{1}
+	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{2}
 }
 
 // The syntax and semantics of a cron expression.
@@ -185,11 +251,11 @@ func (x CronDialect) String() string {
 }
 
 func (CronDialect) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_schedules_proto_enumTypes[2].Descriptor()
+	return file_dwell_v1_schedules_proto_enumTypes[3].Descriptor()
 }
 
 func (CronDialect) Type() protoreflect.EnumType {
-	return &file_dwell_v1_schedules_proto_enumTypes[2]
+	return &file_dwell_v1_schedules_proto_enumTypes[3]
 }
 
 func (x CronDialect) Number() protoreflect.EnumNumber {
@@ -198,7 +264,7 @@ func (x CronDialect) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CronDialect.Descriptor instead.
 func (CronDialect) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{2}
+	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{3}
 }
 
 // The outcome of a schedule firing.
@@ -255,11 +321,11 @@ func (x FiringOutcome) String() string {
 }
 
 func (FiringOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_dwell_v1_schedules_proto_enumTypes[3].Descriptor()
+	return file_dwell_v1_schedules_proto_enumTypes[4].Descriptor()
 }
 
 func (FiringOutcome) Type() protoreflect.EnumType {
-	return &file_dwell_v1_schedules_proto_enumTypes[3]
+	return &file_dwell_v1_schedules_proto_enumTypes[4]
 }
 
 func (x FiringOutcome) Number() protoreflect.EnumNumber {
@@ -268,7 +334,7 @@ func (x FiringOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FiringOutcome.Descriptor instead.
 func (FiringOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{3}
+	return file_dwell_v1_schedules_proto_rawDescGZIP(), []int{4}
 }
 
 // The definition of a schedule: the message to publish and when to publish it.
@@ -306,7 +372,12 @@ type ScheduleDefinition struct {
 	// its limit is kept until it is deleted, so that redeclaring it does not restart it.
 	FiringsMax uint32 `protobuf:"varint,12,opt,name=firings_max,json=firingsMax,proto3" json:"firings_max,omitempty"`
 	// The policy for a due time at which the previous run is unfinished.
-	Overlap       Overlap `protobuf:"varint,13,opt,name=overlap,proto3,enum=dwell.v1.Overlap" json:"overlap,omitempty"`
+	Overlap Overlap `protobuf:"varint,13,opt,name=overlap,proto3,enum=dwell.v1.Overlap" json:"overlap,omitempty"`
+	// Optional. The name of the calendar that skips or moves due times. It must exist, and its own time zone applies.
+	// Changes to the calendar apply to future firings.
+	Calendar string `protobuf:"bytes,14,opt,name=calendar,proto3" json:"calendar,omitempty"`
+	// The policy for a due time at which the calendar is closed. Requires `calendar`.
+	WhenClosed    WhenClosed `protobuf:"varint,15,opt,name=when_closed,json=whenClosed,proto3,enum=dwell.v1.WhenClosed" json:"when_closed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -445,6 +516,20 @@ func (x *ScheduleDefinition) GetOverlap() Overlap {
 		return x.Overlap
 	}
 	return Overlap_OVERLAP_UNSPECIFIED
+}
+
+func (x *ScheduleDefinition) GetCalendar() string {
+	if x != nil {
+		return x.Calendar
+	}
+	return ""
+}
+
+func (x *ScheduleDefinition) GetWhenClosed() WhenClosed {
+	if x != nil {
+		return x.WhenClosed
+	}
+	return WhenClosed_WHEN_CLOSED_UNSPECIFIED
 }
 
 type isScheduleDefinition_Recurrence interface {
@@ -905,6 +990,8 @@ type Schedule struct {
 	FiringsLeft *uint32 `protobuf:"varint,12,opt,name=firings_left,json=firingsLeft,proto3,oneof" json:"firings_left,omitempty"`
 	// True if `definition.message` contains only its destination, because the user may not browse the schedule.
 	ContentHidden bool `protobuf:"varint,13,opt,name=content_hidden,json=contentHidden,proto3" json:"content_hidden,omitempty"`
+	// The highest `DeclareScheduleRequest.version` that the schedule was declared with.
+	Version       uint32 `protobuf:"varint,14,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1009,6 +1096,13 @@ func (x *Schedule) GetContentHidden() bool {
 	return false
 }
 
+func (x *Schedule) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // Request message for `Schedules.DeclareSchedule`.
 type DeclareScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1016,15 +1110,18 @@ type DeclareScheduleRequest struct {
 	Schedule string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// The schedule's recurrence and message.
 	Definition *ScheduleDefinition `protobuf:"bytes,3,opt,name=definition,proto3" json:"definition,omitempty"`
-	// If true, an existing schedule with a different definition is updated.
-	Replace bool `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`
-	// If set, the schedule must exist, and its definition must either be equivalent to `definition` or still have this
-	// `DescribeScheduleResponse.revision`. Otherwise, the call fails with `NOT_FOUND` or `ABORTED`. Use this with
-	// `replace` to avoid overwriting a concurrent update.
+	// If set, the call edits an existing schedule, as `UpdateQueue` edits a queue: it needs no higher `version`, and
+	// repeating the latest declaration does not undo it. The schedule's definition must either be equivalent to
+	// `definition` or still have this `DescribeScheduleResponse.revision`. Otherwise, the call fails with `NOT_FOUND` or
+	// `ABORTED`.
 	IfRevision *uint64 `protobuf:"fixed64,5,opt,name=if_revision,json=ifRevision,proto3,oneof" json:"if_revision,omitempty"`
-	// If true, a new schedule starts paused. With `replace`, an existing schedule is paused too. A declaration never
-	// resumes a schedule.
-	Paused        bool `protobuf:"varint,6,opt,name=paused,proto3" json:"paused,omitempty"`
+	// If true, a schedule that this call creates or updates is paused. A declaration never resumes a schedule.
+	Paused bool `protobuf:"varint,6,opt,name=paused,proto3" json:"paused,omitempty"`
+	// The version of this declaration. Increase it whenever you change `definition`.
+	//
+	// A version higher than the schedule's replaces its definition, including any edits. A lower version changes nothing,
+	// so that old instances of a service neither fail nor revert the schedule.
+	Version       uint32 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1073,13 +1170,6 @@ func (x *DeclareScheduleRequest) GetDefinition() *ScheduleDefinition {
 	return nil
 }
 
-func (x *DeclareScheduleRequest) GetReplace() bool {
-	if x != nil {
-		return x.Replace
-	}
-	return false
-}
-
 func (x *DeclareScheduleRequest) GetIfRevision() uint64 {
 	if x != nil && x.IfRevision != nil {
 		return *x.IfRevision
@@ -1092,6 +1182,13 @@ func (x *DeclareScheduleRequest) GetPaused() bool {
 		return x.Paused
 	}
 	return false
+}
+
+func (x *DeclareScheduleRequest) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
 }
 
 // Response message for `Schedules.DeclareSchedule`.
@@ -1107,7 +1204,11 @@ type DeclareScheduleResponse struct {
 	// For a cron schedule, the expression in canonical form.
 	Expression string `protobuf:"bytes,4,opt,name=expression,proto3" json:"expression,omitempty"`
 	// Up to three upcoming due times. Empty if the schedule is paused or finished.
-	NextDue       []*DueTime `protobuf:"bytes,5,rep,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
+	NextDue []*DueTime `protobuf:"bytes,5,rep,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
+	// True if the schedule had a lower version and now has this one, or if it was edited with `if_revision`.
+	Updated bool `protobuf:"varint,6,opt,name=updated,proto3" json:"updated,omitempty"`
+	// True if the schedule has a higher version, so that the declaration changed nothing.
+	Superseded    bool `protobuf:"varint,7,opt,name=superseded,proto3" json:"superseded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1175,6 +1276,20 @@ func (x *DeclareScheduleResponse) GetNextDue() []*DueTime {
 		return x.NextDue
 	}
 	return nil
+}
+
+func (x *DeclareScheduleResponse) GetUpdated() bool {
+	if x != nil {
+		return x.Updated
+	}
+	return false
+}
+
+func (x *DeclareScheduleResponse) GetSuperseded() bool {
+	if x != nil {
+		return x.Superseded
+	}
+	return false
 }
 
 // Request message for `Schedules.DeleteSchedule`.
@@ -1953,7 +2068,7 @@ var File_dwell_v1_schedules_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\n" +
-	"\x18dwell/v1/schedules.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\"\xeb\x04\n" +
+	"\x18dwell/v1/schedules.proto\x12\bdwell.v1\x1a\x17dwell/v1/messages.proto\"\xbe\x05\n" +
 	"\x12ScheduleDefinition\x12$\n" +
 	"\x04cron\x18\x01 \x01(\v2\x0e.dwell.v1.CronH\x00R\x04cron\x120\n" +
 	"\binterval\x18\x02 \x01(\v2\x12.dwell.v1.IntervalH\x00R\binterval\x12'\n" +
@@ -1969,7 +2084,10 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	" \x01(\v2\x18.dwell.v1.PublishMessageR\amessage\x12\x1f\n" +
 	"\vfirings_max\x18\f \x01(\rR\n" +
 	"firingsMax\x12+\n" +
-	"\aoverlap\x18\r \x01(\x0e2\x11.dwell.v1.OverlapR\aoverlapB\f\n" +
+	"\aoverlap\x18\r \x01(\x0e2\x11.dwell.v1.OverlapR\aoverlap\x12\x1a\n" +
+	"\bcalendar\x18\x0e \x01(\tR\bcalendar\x125\n" +
+	"\vwhen_closed\x18\x0f \x01(\x0e2\x14.dwell.v1.WhenClosedR\n" +
+	"whenClosedB\f\n" +
 	"\n" +
 	"recurrenceB\x0e\n" +
 	"\f_start_at_msB\f\n" +
@@ -2004,7 +2122,7 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x17.dwell.v1.FiringOutcomeR\aoutcome\"L\n" +
 	"\aDueTime\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12,\n" +
-	"\x12utc_offset_seconds\x18\x02 \x01(\x11R\x10utcOffsetSeconds\"\xe5\x02\n" +
+	"\x12utc_offset_seconds\x18\x02 \x01(\x11R\x10utcOffsetSeconds\"\xff\x02\n" +
 	"\bSchedule\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12<\n" +
 	"\n" +
@@ -2018,18 +2136,19 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	" \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12&\n" +
 	"\ffirings_left\x18\f \x01(\rH\x00R\vfiringsLeft\x88\x01\x01\x12%\n" +
-	"\x0econtent_hidden\x18\r \x01(\bR\rcontentHiddenB\x0f\n" +
-	"\r_firings_left\"\xe0\x01\n" +
+	"\x0econtent_hidden\x18\r \x01(\bR\rcontentHidden\x12\x18\n" +
+	"\aversion\x18\x0e \x01(\rR\aversionB\x0f\n" +
+	"\r_firings_left\"\xef\x01\n" +
 	"\x16DeclareScheduleRequest\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\x12<\n" +
 	"\n" +
 	"definition\x18\x03 \x01(\v2\x1c.dwell.v1.ScheduleDefinitionR\n" +
-	"definition\x12\x18\n" +
-	"\areplace\x18\x04 \x01(\bR\areplace\x12$\n" +
+	"definition\x12$\n" +
 	"\vif_revision\x18\x05 \x01(\x06H\x00R\n" +
 	"ifRevision\x88\x01\x01\x12\x16\n" +
-	"\x06paused\x18\x06 \x01(\bR\x06pausedB\x0e\n" +
-	"\f_if_revisionJ\x04\b\x01\x10\x02\"\xbf\x01\n" +
+	"\x06paused\x18\x06 \x01(\bR\x06paused\x12\x18\n" +
+	"\aversion\x18\a \x01(\rR\aversionB\x0e\n" +
+	"\f_if_revisionJ\x04\b\x01\x10\x02J\x04\b\x04\x10\x05R\areplace\"\xf9\x01\n" +
 	"\x17DeclareScheduleResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12 \n" +
@@ -2037,7 +2156,11 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"\n" +
 	"expression\x18\x04 \x01(\tR\n" +
 	"expression\x12,\n" +
-	"\bnext_due\x18\x05 \x03(\v2\x11.dwell.v1.DueTimeR\anextDue\"9\n" +
+	"\bnext_due\x18\x05 \x03(\v2\x11.dwell.v1.DueTimeR\anextDue\x12\x18\n" +
+	"\aupdated\x18\x06 \x01(\bR\aupdated\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\a \x01(\bR\n" +
+	"superseded\"9\n" +
 	"\x15DeleteScheduleRequest\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bscheduleJ\x04\b\x01\x10\x02\"\x18\n" +
 	"\x16DeleteScheduleResponse\"8\n" +
@@ -2089,7 +2212,14 @@ const file_dwell_v1_schedules_proto_rawDesc = "" +
 	"expression\x18\x03 \x01(\tR\n" +
 	"expression\x12 \n" +
 	"\vdescription\x18\x04 \x01(\tR\vdescription\x12\x1a\n" +
-	"\bwarnings\x18\x05 \x03(\tR\bwarnings*G\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings*\x91\x01\n" +
+	"\n" +
+	"WhenClosed\x12\x1b\n" +
+	"\x17WHEN_CLOSED_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10WHEN_CLOSED_SKIP\x10\x01\x12\x18\n" +
+	"\x14WHEN_CLOSED_SKIP_DAY\x10\x02\x12\x18\n" +
+	"\x14WHEN_CLOSED_NEXT_DAY\x10\x03\x12\x1c\n" +
+	"\x18WHEN_CLOSED_PREVIOUS_DAY\x10\x04*G\n" +
 	"\aOverlap\x12\x17\n" +
 	"\x13OVERLAP_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rOVERLAP_ALLOW\x10\x01\x12\x10\n" +
@@ -2137,82 +2267,84 @@ func file_dwell_v1_schedules_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_schedules_proto_rawDescData
 }
 
-var file_dwell_v1_schedules_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_dwell_v1_schedules_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_dwell_v1_schedules_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_dwell_v1_schedules_proto_goTypes = []any{
-	(Overlap)(0),                     // 0: dwell.v1.Overlap
-	(Misfire)(0),                     // 1: dwell.v1.Misfire
-	(CronDialect)(0),                 // 2: dwell.v1.CronDialect
-	(FiringOutcome)(0),               // 3: dwell.v1.FiringOutcome
-	(*ScheduleDefinition)(nil),       // 4: dwell.v1.ScheduleDefinition
-	(*Cron)(nil),                     // 5: dwell.v1.Cron
-	(*CalendarInterval)(nil),         // 6: dwell.v1.CalendarInterval
-	(*Interval)(nil),                 // 7: dwell.v1.Interval
-	(*Dates)(nil),                    // 8: dwell.v1.Dates
-	(*Firing)(nil),                   // 9: dwell.v1.Firing
-	(*DueTime)(nil),                  // 10: dwell.v1.DueTime
-	(*Schedule)(nil),                 // 11: dwell.v1.Schedule
-	(*DeclareScheduleRequest)(nil),   // 12: dwell.v1.DeclareScheduleRequest
-	(*DeclareScheduleResponse)(nil),  // 13: dwell.v1.DeclareScheduleResponse
-	(*DeleteScheduleRequest)(nil),    // 14: dwell.v1.DeleteScheduleRequest
-	(*DeleteScheduleResponse)(nil),   // 15: dwell.v1.DeleteScheduleResponse
-	(*PauseScheduleRequest)(nil),     // 16: dwell.v1.PauseScheduleRequest
-	(*PauseScheduleResponse)(nil),    // 17: dwell.v1.PauseScheduleResponse
-	(*ResumeScheduleRequest)(nil),    // 18: dwell.v1.ResumeScheduleRequest
-	(*ResumeScheduleResponse)(nil),   // 19: dwell.v1.ResumeScheduleResponse
-	(*TriggerScheduleRequest)(nil),   // 20: dwell.v1.TriggerScheduleRequest
-	(*TriggerScheduleResponse)(nil),  // 21: dwell.v1.TriggerScheduleResponse
-	(*DescribeScheduleRequest)(nil),  // 22: dwell.v1.DescribeScheduleRequest
-	(*DescribeScheduleResponse)(nil), // 23: dwell.v1.DescribeScheduleResponse
-	(*ListSchedulesRequest)(nil),     // 24: dwell.v1.ListSchedulesRequest
-	(*ListSchedulesResponse)(nil),    // 25: dwell.v1.ListSchedulesResponse
-	(*PreviewScheduleRequest)(nil),   // 26: dwell.v1.PreviewScheduleRequest
-	(*PreviewScheduleResponse)(nil),  // 27: dwell.v1.PreviewScheduleResponse
-	nil,                              // 28: dwell.v1.ListSchedulesRequest.HeadersEntry
-	(*PublishMessage)(nil),           // 29: dwell.v1.PublishMessage
+	(WhenClosed)(0),                  // 0: dwell.v1.WhenClosed
+	(Overlap)(0),                     // 1: dwell.v1.Overlap
+	(Misfire)(0),                     // 2: dwell.v1.Misfire
+	(CronDialect)(0),                 // 3: dwell.v1.CronDialect
+	(FiringOutcome)(0),               // 4: dwell.v1.FiringOutcome
+	(*ScheduleDefinition)(nil),       // 5: dwell.v1.ScheduleDefinition
+	(*Cron)(nil),                     // 6: dwell.v1.Cron
+	(*CalendarInterval)(nil),         // 7: dwell.v1.CalendarInterval
+	(*Interval)(nil),                 // 8: dwell.v1.Interval
+	(*Dates)(nil),                    // 9: dwell.v1.Dates
+	(*Firing)(nil),                   // 10: dwell.v1.Firing
+	(*DueTime)(nil),                  // 11: dwell.v1.DueTime
+	(*Schedule)(nil),                 // 12: dwell.v1.Schedule
+	(*DeclareScheduleRequest)(nil),   // 13: dwell.v1.DeclareScheduleRequest
+	(*DeclareScheduleResponse)(nil),  // 14: dwell.v1.DeclareScheduleResponse
+	(*DeleteScheduleRequest)(nil),    // 15: dwell.v1.DeleteScheduleRequest
+	(*DeleteScheduleResponse)(nil),   // 16: dwell.v1.DeleteScheduleResponse
+	(*PauseScheduleRequest)(nil),     // 17: dwell.v1.PauseScheduleRequest
+	(*PauseScheduleResponse)(nil),    // 18: dwell.v1.PauseScheduleResponse
+	(*ResumeScheduleRequest)(nil),    // 19: dwell.v1.ResumeScheduleRequest
+	(*ResumeScheduleResponse)(nil),   // 20: dwell.v1.ResumeScheduleResponse
+	(*TriggerScheduleRequest)(nil),   // 21: dwell.v1.TriggerScheduleRequest
+	(*TriggerScheduleResponse)(nil),  // 22: dwell.v1.TriggerScheduleResponse
+	(*DescribeScheduleRequest)(nil),  // 23: dwell.v1.DescribeScheduleRequest
+	(*DescribeScheduleResponse)(nil), // 24: dwell.v1.DescribeScheduleResponse
+	(*ListSchedulesRequest)(nil),     // 25: dwell.v1.ListSchedulesRequest
+	(*ListSchedulesResponse)(nil),    // 26: dwell.v1.ListSchedulesResponse
+	(*PreviewScheduleRequest)(nil),   // 27: dwell.v1.PreviewScheduleRequest
+	(*PreviewScheduleResponse)(nil),  // 28: dwell.v1.PreviewScheduleResponse
+	nil,                              // 29: dwell.v1.ListSchedulesRequest.HeadersEntry
+	(*PublishMessage)(nil),           // 30: dwell.v1.PublishMessage
 }
 var file_dwell_v1_schedules_proto_depIdxs = []int32{
-	5,  // 0: dwell.v1.ScheduleDefinition.cron:type_name -> dwell.v1.Cron
-	7,  // 1: dwell.v1.ScheduleDefinition.interval:type_name -> dwell.v1.Interval
-	8,  // 2: dwell.v1.ScheduleDefinition.dates:type_name -> dwell.v1.Dates
-	6,  // 3: dwell.v1.ScheduleDefinition.calendar_interval:type_name -> dwell.v1.CalendarInterval
-	1,  // 4: dwell.v1.ScheduleDefinition.misfire:type_name -> dwell.v1.Misfire
-	29, // 5: dwell.v1.ScheduleDefinition.message:type_name -> dwell.v1.PublishMessage
-	0,  // 6: dwell.v1.ScheduleDefinition.overlap:type_name -> dwell.v1.Overlap
-	2,  // 7: dwell.v1.Cron.dialect:type_name -> dwell.v1.CronDialect
-	3,  // 8: dwell.v1.Firing.outcome:type_name -> dwell.v1.FiringOutcome
-	4,  // 9: dwell.v1.Schedule.definition:type_name -> dwell.v1.ScheduleDefinition
-	4,  // 10: dwell.v1.DeclareScheduleRequest.definition:type_name -> dwell.v1.ScheduleDefinition
-	10, // 11: dwell.v1.DeclareScheduleResponse.next_due:type_name -> dwell.v1.DueTime
-	9,  // 12: dwell.v1.TriggerScheduleResponse.firing:type_name -> dwell.v1.Firing
-	11, // 13: dwell.v1.DescribeScheduleResponse.schedule:type_name -> dwell.v1.Schedule
-	9,  // 14: dwell.v1.DescribeScheduleResponse.history:type_name -> dwell.v1.Firing
-	10, // 15: dwell.v1.DescribeScheduleResponse.next_due:type_name -> dwell.v1.DueTime
-	28, // 16: dwell.v1.ListSchedulesRequest.headers:type_name -> dwell.v1.ListSchedulesRequest.HeadersEntry
-	11, // 17: dwell.v1.ListSchedulesResponse.schedules:type_name -> dwell.v1.Schedule
-	4,  // 18: dwell.v1.PreviewScheduleRequest.definition:type_name -> dwell.v1.ScheduleDefinition
-	10, // 19: dwell.v1.PreviewScheduleResponse.next_due:type_name -> dwell.v1.DueTime
-	12, // 20: dwell.v1.Schedules.DeclareSchedule:input_type -> dwell.v1.DeclareScheduleRequest
-	14, // 21: dwell.v1.Schedules.DeleteSchedule:input_type -> dwell.v1.DeleteScheduleRequest
-	16, // 22: dwell.v1.Schedules.PauseSchedule:input_type -> dwell.v1.PauseScheduleRequest
-	18, // 23: dwell.v1.Schedules.ResumeSchedule:input_type -> dwell.v1.ResumeScheduleRequest
-	20, // 24: dwell.v1.Schedules.TriggerSchedule:input_type -> dwell.v1.TriggerScheduleRequest
-	22, // 25: dwell.v1.Schedules.DescribeSchedule:input_type -> dwell.v1.DescribeScheduleRequest
-	24, // 26: dwell.v1.Schedules.ListSchedules:input_type -> dwell.v1.ListSchedulesRequest
-	26, // 27: dwell.v1.Schedules.PreviewSchedule:input_type -> dwell.v1.PreviewScheduleRequest
-	13, // 28: dwell.v1.Schedules.DeclareSchedule:output_type -> dwell.v1.DeclareScheduleResponse
-	15, // 29: dwell.v1.Schedules.DeleteSchedule:output_type -> dwell.v1.DeleteScheduleResponse
-	17, // 30: dwell.v1.Schedules.PauseSchedule:output_type -> dwell.v1.PauseScheduleResponse
-	19, // 31: dwell.v1.Schedules.ResumeSchedule:output_type -> dwell.v1.ResumeScheduleResponse
-	21, // 32: dwell.v1.Schedules.TriggerSchedule:output_type -> dwell.v1.TriggerScheduleResponse
-	23, // 33: dwell.v1.Schedules.DescribeSchedule:output_type -> dwell.v1.DescribeScheduleResponse
-	25, // 34: dwell.v1.Schedules.ListSchedules:output_type -> dwell.v1.ListSchedulesResponse
-	27, // 35: dwell.v1.Schedules.PreviewSchedule:output_type -> dwell.v1.PreviewScheduleResponse
-	28, // [28:36] is the sub-list for method output_type
-	20, // [20:28] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	6,  // 0: dwell.v1.ScheduleDefinition.cron:type_name -> dwell.v1.Cron
+	8,  // 1: dwell.v1.ScheduleDefinition.interval:type_name -> dwell.v1.Interval
+	9,  // 2: dwell.v1.ScheduleDefinition.dates:type_name -> dwell.v1.Dates
+	7,  // 3: dwell.v1.ScheduleDefinition.calendar_interval:type_name -> dwell.v1.CalendarInterval
+	2,  // 4: dwell.v1.ScheduleDefinition.misfire:type_name -> dwell.v1.Misfire
+	30, // 5: dwell.v1.ScheduleDefinition.message:type_name -> dwell.v1.PublishMessage
+	1,  // 6: dwell.v1.ScheduleDefinition.overlap:type_name -> dwell.v1.Overlap
+	0,  // 7: dwell.v1.ScheduleDefinition.when_closed:type_name -> dwell.v1.WhenClosed
+	3,  // 8: dwell.v1.Cron.dialect:type_name -> dwell.v1.CronDialect
+	4,  // 9: dwell.v1.Firing.outcome:type_name -> dwell.v1.FiringOutcome
+	5,  // 10: dwell.v1.Schedule.definition:type_name -> dwell.v1.ScheduleDefinition
+	5,  // 11: dwell.v1.DeclareScheduleRequest.definition:type_name -> dwell.v1.ScheduleDefinition
+	11, // 12: dwell.v1.DeclareScheduleResponse.next_due:type_name -> dwell.v1.DueTime
+	10, // 13: dwell.v1.TriggerScheduleResponse.firing:type_name -> dwell.v1.Firing
+	12, // 14: dwell.v1.DescribeScheduleResponse.schedule:type_name -> dwell.v1.Schedule
+	10, // 15: dwell.v1.DescribeScheduleResponse.history:type_name -> dwell.v1.Firing
+	11, // 16: dwell.v1.DescribeScheduleResponse.next_due:type_name -> dwell.v1.DueTime
+	29, // 17: dwell.v1.ListSchedulesRequest.headers:type_name -> dwell.v1.ListSchedulesRequest.HeadersEntry
+	12, // 18: dwell.v1.ListSchedulesResponse.schedules:type_name -> dwell.v1.Schedule
+	5,  // 19: dwell.v1.PreviewScheduleRequest.definition:type_name -> dwell.v1.ScheduleDefinition
+	11, // 20: dwell.v1.PreviewScheduleResponse.next_due:type_name -> dwell.v1.DueTime
+	13, // 21: dwell.v1.Schedules.DeclareSchedule:input_type -> dwell.v1.DeclareScheduleRequest
+	15, // 22: dwell.v1.Schedules.DeleteSchedule:input_type -> dwell.v1.DeleteScheduleRequest
+	17, // 23: dwell.v1.Schedules.PauseSchedule:input_type -> dwell.v1.PauseScheduleRequest
+	19, // 24: dwell.v1.Schedules.ResumeSchedule:input_type -> dwell.v1.ResumeScheduleRequest
+	21, // 25: dwell.v1.Schedules.TriggerSchedule:input_type -> dwell.v1.TriggerScheduleRequest
+	23, // 26: dwell.v1.Schedules.DescribeSchedule:input_type -> dwell.v1.DescribeScheduleRequest
+	25, // 27: dwell.v1.Schedules.ListSchedules:input_type -> dwell.v1.ListSchedulesRequest
+	27, // 28: dwell.v1.Schedules.PreviewSchedule:input_type -> dwell.v1.PreviewScheduleRequest
+	14, // 29: dwell.v1.Schedules.DeclareSchedule:output_type -> dwell.v1.DeclareScheduleResponse
+	16, // 30: dwell.v1.Schedules.DeleteSchedule:output_type -> dwell.v1.DeleteScheduleResponse
+	18, // 31: dwell.v1.Schedules.PauseSchedule:output_type -> dwell.v1.PauseScheduleResponse
+	20, // 32: dwell.v1.Schedules.ResumeSchedule:output_type -> dwell.v1.ResumeScheduleResponse
+	22, // 33: dwell.v1.Schedules.TriggerSchedule:output_type -> dwell.v1.TriggerScheduleResponse
+	24, // 34: dwell.v1.Schedules.DescribeSchedule:output_type -> dwell.v1.DescribeScheduleResponse
+	26, // 35: dwell.v1.Schedules.ListSchedules:output_type -> dwell.v1.ListSchedulesResponse
+	28, // 36: dwell.v1.Schedules.PreviewSchedule:output_type -> dwell.v1.PreviewScheduleResponse
+	29, // [29:37] is the sub-list for method output_type
+	21, // [21:29] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_schedules_proto_init() }
@@ -2237,7 +2369,7 @@ func file_dwell_v1_schedules_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_schedules_proto_rawDesc), len(file_dwell_v1_schedules_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -40,16 +40,17 @@ const (
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
 type SchedulesClient interface {
-	// Creates a schedule, or updates it if `replace` is set. Redeclaring a schedule with an equivalent definition has no
-	// effect. An update also changes the message published by a firing that is already due but has been delayed by
-	// jitter.
+	// Creates a schedule, or updates it if `version` is higher than the schedule's. Redeclaring it with an equivalent
+	// definition or a lower version has no effect. An update also changes the message published by a firing that is
+	// already due but has been delayed by jitter.
 	//
 	// Check `warnings` in the response, because the call succeeds even if the message is unroutable.
 	//
 	// Errors:
 	//
-	// - `ALREADY_EXISTS`: The schedule exists with a different definition, and `replace` is not set.
-	// - `INVALID_ARGUMENT`: The name or definition is invalid.
+	// - `ALREADY_EXISTS`: The schedule exists with the same version and a different definition.
+	// - `INVALID_ARGUMENT`: The name or definition is invalid, or the calendar would skip every due time.
+	// - `NOT_FOUND`: The calendar does not exist.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 100,000 schedules.
 	DeclareSchedule(ctx context.Context, in *DeclareScheduleRequest, opts ...grpc.CallOption) (*DeclareScheduleResponse, error)
 	// Deletes a schedule.
@@ -91,6 +92,7 @@ type SchedulesClient interface {
 	// Errors:
 	//
 	// - `INVALID_ARGUMENT`: The definition is invalid.
+	// - `NOT_FOUND`: The calendar does not exist.
 	PreviewSchedule(ctx context.Context, in *PreviewScheduleRequest, opts ...grpc.CallOption) (*PreviewScheduleResponse, error)
 }
 
@@ -191,16 +193,17 @@ func (c *schedulesClient) PreviewSchedule(ctx context.Context, in *PreviewSchedu
 // Any node accepts these calls and forwards them to the leader. Reads are linearizable unless the request has the
 // metadata `dwell-consistency: stale`.
 type SchedulesServer interface {
-	// Creates a schedule, or updates it if `replace` is set. Redeclaring a schedule with an equivalent definition has no
-	// effect. An update also changes the message published by a firing that is already due but has been delayed by
-	// jitter.
+	// Creates a schedule, or updates it if `version` is higher than the schedule's. Redeclaring it with an equivalent
+	// definition or a lower version has no effect. An update also changes the message published by a firing that is
+	// already due but has been delayed by jitter.
 	//
 	// Check `warnings` in the response, because the call succeeds even if the message is unroutable.
 	//
 	// Errors:
 	//
-	// - `ALREADY_EXISTS`: The schedule exists with a different definition, and `replace` is not set.
-	// - `INVALID_ARGUMENT`: The name or definition is invalid.
+	// - `ALREADY_EXISTS`: The schedule exists with the same version and a different definition.
+	// - `INVALID_ARGUMENT`: The name or definition is invalid, or the calendar would skip every due time.
+	// - `NOT_FOUND`: The calendar does not exist.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 100,000 schedules.
 	DeclareSchedule(context.Context, *DeclareScheduleRequest) (*DeclareScheduleResponse, error)
 	// Deletes a schedule.
@@ -242,6 +245,7 @@ type SchedulesServer interface {
 	// Errors:
 	//
 	// - `INVALID_ARGUMENT`: The definition is invalid.
+	// - `NOT_FOUND`: The calendar does not exist.
 	PreviewSchedule(context.Context, *PreviewScheduleRequest) (*PreviewScheduleResponse, error)
 	mustEmbedUnimplementedSchedulesServer()
 }
