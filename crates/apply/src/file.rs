@@ -5,14 +5,14 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
-use dwell_http::resources::{QueueSettings, ScheduleDefinition};
+use dwell_http::resources::{CalendarDefinition, QueueSettings, ScheduleDefinition};
 use dwell_proto::v1;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-use crate::forms::{Amqp, Binding, Calendar, Exchange, Policy};
+use crate::forms::{Amqp, Binding, Exchange, Policy};
 use crate::json::parse;
 use crate::object::Object;
 use crate::secrets::{self, Reader, Secret};
@@ -27,7 +27,7 @@ pub struct Document {
     pub version: u32,
     /// The calendars, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schema(value_type = BTreeMap<String, Calendar>)]
+    #[schema(value_type = BTreeMap<String, CalendarDefinition>)]
     pub calendars: BTreeMap<String, Value>,
     /// The policies, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -112,7 +112,7 @@ fn section(
 }
 
 fn calendar(name: String, value: Value) -> Result<Object> {
-    Ok(Object::Calendar(name, parse::<Calendar>(value)?.into_definition()))
+    Ok(Object::Calendar(name, parse::<CalendarDefinition>(value)?.into()))
 }
 
 fn policy(name: String, value: Value, operator: bool) -> Result<Object> {

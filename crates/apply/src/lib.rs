@@ -6,7 +6,8 @@
 //! The modules, lowest layer first:
 //!
 //! - `id`, `object`, `state`: what can be declared, and what a namespace has.
-//! - `json`, `forms`, `secrets`, `file`, `schema`: the file format. Queues and schedules have the form of the HTTP API.
+//! - `json`, `forms`, `secrets`, `file`, `schema`: the file format. Calendars, queues and schedules have the form of
+//!   the HTTP API.
 //! - `planner`, `plan`: the action for one object, and the steps for a whole file. Neither does any I/O.
 //! - `summary`, `run`, `snapshot`: reporting and executing a plan, and writing a file.
 

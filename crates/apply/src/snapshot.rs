@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dwell_client::{Client, ExclusiveOwner, Queue};
-use dwell_http::resources::{QueueSettings, ScheduleDefinition};
+use dwell_http::resources::{CalendarDefinition, QueueSettings, ScheduleDefinition};
 use dwell_proto::api::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_proto::settings::{FIELDS, copy};
 use dwell_proto::v1;
@@ -13,7 +13,7 @@ use dwell_server::precheck;
 use serde_json::{Value, json};
 
 use crate::file::{Document, File};
-use crate::forms::{Amqp, Binding, Calendar, Exchange, Policy};
+use crate::forms::{Amqp, Binding, Exchange, Policy};
 use crate::json::tidy;
 use crate::plan::Plan;
 use crate::secrets::{self, Secret};
@@ -60,7 +60,8 @@ pub fn write(state: NamespaceState, name: &str, applied_version: u32, now: Syste
 fn document_of(state: &NamespaceState) -> Result<Document> {
     let mut document = Document::default();
     for (name, calendar) in &state.calendars {
-        document.calendars.insert(name.clone(), tidy(Calendar::of(calendar.definition.clone().unwrap_or_default())));
+        let definition = calendar.definition.clone().unwrap_or_default();
+        document.calendars.insert(name.clone(), tidy(CalendarDefinition::from(definition)));
     }
     for policy in &state.policies.policies {
         let section = if policy.operator { &mut document.operator_policies } else { &mut document.policies };

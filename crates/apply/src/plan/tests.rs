@@ -255,7 +255,8 @@ fn a_calendar_is_compared_regardless_of_order_and_survives_an_export() {
     let namespace = Namespace::with(OFFICE);
     assert_eq!(namespace.changes(2, &OFFICE.replace("monday, friday", "friday, monday"), true), [""; 0]);
     let extended = OFFICE.replace("[{date:", "[{date: 2027-12-31}, {date:");
-    assert_eq!(namespace.changes(2, &extended, true), [r#"calendar office: dates: with {"date":"2027-12-31"}"#]);
+    let added = r#"calendar office: dates: with {"date":"2027-12-31","periods":[]}"#;
+    assert_eq!(namespace.changes(2, &extended, true), [added]);
 
     let text = snapshot::write(namespace.state.clone(), "shop", 0, now()).unwrap().text;
     assert_eq!(namespace.changes(2, text.strip_prefix("name: shop\nversion: 2\n").unwrap(), true), [""; 0]);

@@ -1,11 +1,12 @@
 //! Planning a calendar.
 
 use anyhow::Result;
+use dwell_http::resources::CalendarDefinition;
 use dwell_proto::v1;
 use dwell_server::precheck;
+use serde_json::Value;
 
 use super::Planner;
-use crate::forms::Calendar;
 use crate::json::{differences, tidy};
 use crate::object::Action;
 
@@ -24,6 +25,14 @@ impl Planner {
             self.warnings.extend(existing.warnings.iter().map(|warning| format!("calendar {name}: {warning}")));
             return Ok(Action::Keep);
         }
-        self.update(existing.version, differences(&tidy(Calendar::of(current)), &tidy(Calendar::of(wanted.clone()))))
+        self.update(existing.version, differences(&form(current), &form(wanted.clone())))
     }
+}
+
+/// Returns the form in which differences are shown. The server reports the default time zone by its name.
+fn form(mut definition: v1::CalendarDefinition) -> Value {
+    if definition.time_zone.is_empty() {
+        definition.time_zone = "UTC".to_owned();
+    }
+    tidy(CalendarDefinition::from(definition))
 }
