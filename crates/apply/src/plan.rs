@@ -157,8 +157,13 @@ fn recorded_objects(record: Option<&v1::File>) -> BTreeMap<Vec<u8>, Recorded> {
 }
 
 fn declaration(planner: &mut Planner, object: &Object) -> Step {
+    let mut object = object.clone();
+    if let Object::Calendar { name, definition, keep_dates } = &mut object {
+        planner.add_kept_dates(name, definition, *keep_dates);
+    }
+
     let id = object.id();
-    let decision = planner.decide(object).and_then(|action| {
+    let decision = planner.decide(&object).and_then(|action| {
         precheck::file_object(&id.to_proto())?;
         Ok(action)
     });
@@ -166,7 +171,7 @@ fn declaration(planner: &mut Planner, object: &Object) -> Step {
         Ok(action) => (action, Outcome::Planned),
         Err(reason) => (Action::Create, Outcome::Refused(reason.to_string())),
     };
-    Step { id, change: Change::Declare(object.clone(), action), outcome, is_recorded: false }
+    Step { id, change: Change::Declare(object, action), outcome, is_recorded: false }
 }
 
 /// Plans the objects that have left the file. `state` includes the objects that the file creates.
