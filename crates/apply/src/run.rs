@@ -6,6 +6,7 @@
 //!   therefore loses track of nothing, and the next one continues it.
 //! - The version is recorded before the state is read, and the server checks it before each change and after the last.
 //!   A run that a higher version overtakes makes at most one more change, and then fails.
+//! - The record outlives the file's last object, because its version is what stops an old instance from restoring it.
 //! - Runs of the same version have the same content, and every request is idempotent, so they need no lock.
 
 use std::time::SystemTime;
@@ -30,6 +31,8 @@ pub struct Options {
     pub dry_run: bool,
     /// Whether to delete the objects that the file declared earlier and no longer has.
     pub prune: bool,
+    /// Whether to delete the record of a file without objects once it is pruned. Any version can then be applied again.
+    pub retire: bool,
 }
 
 /// Applies a file to the client's namespace, and reports each change. Does nothing if a higher version has been applied.
@@ -37,6 +40,8 @@ pub struct Options {
 /// # Errors
 /// Fails unless every change was made, or in a dry run, seems possible.
 pub async fn apply(client: &Client, file: &File, options: Options, report: &dyn Report) -> Result<()> {
+    ensure!(!options.retire || file.objects.is_empty(), "file {} cannot be retired while it has objects", file.name);
+
     let run = Run { client, file };
     let mut plan = run.plan(options.prune).await?;
     if !options.dry_run && plan.as_ref().is_some_and(|plan| !plan.has_refused_declaration()) {
@@ -57,7 +62,7 @@ pub async fn apply(client: &Client, file: &File, options: Options, report: &dyn 
     } else {
         plan.skip_unsafe_deletions();
         if !options.dry_run {
-            ended = run.execute(&mut plan).await;
+            ended = run.execute(&mut plan, options.retire).await;
         }
     }
 
@@ -88,7 +93,7 @@ impl Run<'_> {
     }
 
     /// Performs the planned steps, and notes their outcomes. Fails if an error would also affect the remaining ones.
-    async fn execute(&self, plan: &mut Plan) -> Result<(), Error> {
+    async fn execute(&self, plan: &mut Plan, retire: bool) -> Result<(), Error> {
         for index in 0..plan.steps.len() {
             let step = &mut plan.steps[index];
             if step.outcome != Outcome::Planned {
@@ -108,7 +113,7 @@ impl Run<'_> {
         }
 
         plan.warnings.extend(self.warnings_of_new_queues(&plan.steps).await?);
-        self.declare_file(true).await
+        self.declare_file(retire).await
     }
 
     /// Returns the problems that remain now that the routes for dead letters have been declared too.

@@ -84,5 +84,10 @@ async fn pruning_spares_other_queues_and_one_for_which_an_exchange_holds_a_messa
     shell.run_ok(&prune).await;
     assert!(client.find_queue("jobs").await.unwrap().is_none());
     assert!(client.find_queue("other").await.unwrap().is_some());
+
+    // The version outlives the last object, until the file is retired.
+    let old = format!("apply {}", write(&directory, 1, SHOP).display());
+    assert!(shell.run_ok(&old).await.contains("a higher version has been applied"));
+    shell.run_ok(&format!("{prune} --retire")).await;
     assert!(client.find_file("shop").await.unwrap().is_none());
 }

@@ -26,15 +26,20 @@ pub struct ApplyArguments {
     /// A queue that holds messages is never deleted.
     #[arg(long)]
     prune: bool,
+    /// After pruning a file without objects, also forget its name and version
+    ///
+    /// An old version of the file then takes effect again.
+    #[arg(long, requires = "prune")]
+    retire: bool,
     /// Print the JSON Schema of the file instead
     #[arg(long, conflicts_with_all = ["file", "dry_run", "prune"])]
     schema: bool,
 }
 
 pub async fn run(global: &GlobalArguments, arguments: ApplyArguments) -> anyhow::Result<()> {
-    let ApplyArguments { file, dry_run, prune, schema } = arguments;
+    let ApplyArguments { file, dry_run, prune, retire, schema } = arguments;
     let Some(path) = file.filter(|_| !schema) else { return output::line(dwell_apply::json_schema()) };
 
     let file = File::read(&path)?;
-    dwell_apply::apply(&global.task_client()?, &file, Options { dry_run, prune }, &global.output).await
+    dwell_apply::apply(&global.task_client()?, &file, Options { dry_run, prune, retire }, &global.output).await
 }
