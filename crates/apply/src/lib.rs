@@ -5,7 +5,7 @@
 //!
 //! The modules, lowest layer first:
 //!
-//! - `id`, `object`, `state`: what can be declared, and what a namespace has.
+//! - `id`, `object`, `state`, `references`: what can be declared, what a namespace has, and what needs what.
 //! - `json`, `forms`, `secrets`, `file`, `schema`: the file format. Calendars, queues and schedules have the form of
 //!   the HTTP API.
 //! - `planner`, `plan`: the action for one object, and the steps for a whole file. Neither does any I/O.
@@ -14,6 +14,7 @@
 mod id;
 mod object;
 mod state;
+mod references;
 mod json;
 mod forms;
 mod secrets;

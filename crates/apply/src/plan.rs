@@ -16,6 +16,7 @@ use crate::file::File;
 use crate::id::ObjectId;
 use crate::object::{Action, Object};
 use crate::planner::Planner;
+use crate::references::References;
 use crate::state::{NamespaceState, holding_queue};
 
 /// What a step does to its object.
@@ -103,6 +104,7 @@ impl Plan {
         }
 
         steps.extend(removals(&planner.state, leftovers, prune));
+        refuse_deleting_used(&planner.state, &mut steps);
         Ok(Some(Plan { steps, warnings: planner.warnings }))
     }
 
@@ -124,10 +126,11 @@ impl Plan {
             self.skip("another object is not declared", |step| matches!(step.change, Change::Delete));
         }
 
-        // A queue that stays needs its routes, its policy and its calendar. Nothing needs a schedule or an empty queue.
+        // A queue that stays needs its routes, its policy, its calendar and its dead-letter queue. Nothing needs a
+        // schedule.
         if self.steps.iter().any(|step| matches!(step.outcome, Outcome::Refused(_))) {
             self.skip("an object that is not deleted may need it", |step| {
-                matches!(step.change, Change::Delete) && !matches!(step.id.0, Id::Schedule(_) | Id::Queue(_))
+                matches!(step.change, Change::Delete) && !matches!(step.id.0, Id::Schedule(_))
             });
         }
     }
@@ -207,6 +210,24 @@ fn removals(state: &NamespaceState, leftovers: BTreeMap<Vec<u8>, Recorded>, prun
         }
     }
     steps
+}
+
+/// Refuses to delete an object that another one still names after the run.
+fn refuse_deleting_used(state: &NamespaceState, steps: &mut [Step]) {
+    let mut references = References::of(state);
+    for step in steps.iter().filter(|step| step.outcome == Outcome::Planned) {
+        match &step.change {
+            Change::Declare(object, Action::Create | Action::Update(_)) => references.declare(object),
+            Change::Delete => references.delete(&step.id),
+            Change::Declare(_, Action::Keep | Action::Verify) | Change::Forget | Change::Leave => {}
+        }
+    }
+
+    for step in steps.iter_mut().filter(|step| matches!(step.change, Change::Delete)) {
+        if let Some(user) = references.user_of(&step.id).filter(|_| step.outcome == Outcome::Planned) {
+            step.outcome = Outcome::Refused(format!("{user} still uses it; change or delete that first"));
+        }
+    }
 }
 
 /// Returns the position of an object's kind in the order of deletion.

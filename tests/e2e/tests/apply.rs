@@ -74,7 +74,8 @@ async fn pruning_spares_other_queues_and_one_for_which_an_exchange_holds_a_messa
         .unwrap();
 
     // Only the server can tell that the empty queue awaits a message.
-    let prune = format!("apply {} --prune", write(&directory, 2, "").display());
+    let exchange = "exchanges: {later: {kind: direct, routes_when_due: true}}";
+    let prune = format!("apply {} --prune", write(&directory, 2, exchange).display());
     let (code, printed, error) = shell.run(&prune).await;
     assert!(code == Some(1) && error.contains("not made"), "{code:?} {printed}{error}");
     assert!(printed.contains("schedule report: deleted") && printed.contains("queue jobs: not deleted"), "{printed}");
@@ -86,6 +87,8 @@ async fn pruning_spares_other_queues_and_one_for_which_an_exchange_holds_a_messa
     assert!(client.find_queue("other").await.unwrap().is_some());
 
     // The version outlives the last object, until the file is retired.
+    let prune = format!("apply {} --prune", write(&directory, 3, "").display());
+    shell.run_ok(&prune).await;
     let old = format!("apply {}", write(&directory, 1, SHOP).display());
     assert!(shell.run_ok(&old).await.contains("a higher version has been applied"));
     shell.run_ok(&format!("{prune} --retire")).await;

@@ -205,9 +205,9 @@ fn a_queue_with_messages_keeps_its_routes_but_its_schedule_stops() {
         namespace.queue("jobs").counts = Some(counts);
 
         let changes = namespace.changes(2, "", true);
-        assert_eq!([&changes[0], &changes[2]], ["schedule report: Delete", "queue legacy: Delete"]);
+        assert_eq!(changes[0], "schedule report: Delete");
         assert!(changes[1].starts_with("queue jobs: it holds 1 message"), "{changes:?}");
-        assert!(changes[3..].iter().all(|line| line.ends_with("Skipped")), "{changes:?}");
+        assert!(changes[2..].iter().all(|line| line.ends_with("Skipped")), "{changes:?}");
     }
 }
 
@@ -220,6 +220,32 @@ fn pruning_takes_neither_held_messages_nor_the_binding_of_somebody_else() {
     let changes = namespace.changes(2, "", true).join("\n");
     assert!(changes.contains("exchange events: it holds 2 messages"), "{changes}");
     assert!(changes.contains("queue legacy: the binding from other to legacy is not pruned"), "{changes}");
+}
+
+#[test]
+fn pruning_spares_what_a_remaining_object_names() {
+    let used = r#"
+calendars: {it: {weekly: [{days: [monday], start: "09:00", end: "17:00"}]}}
+exchanges: {it: {kind: fanout}}
+queues: {it: {}}
+"#;
+    for (user, refusal) in [
+        ("queues: {a: {dead_letter: {exchange: '', routing_key: it}}}", "queue it: queue a still uses it"),
+        ("queues: {a: {calendar: it}}", "calendar it: queue a still uses it"),
+        ("schedules: {a: {every: 1h, message: {queue: it}}}", "queue it: schedule a still uses it"),
+        ("policies: {a: {pattern: a, dead_letter_exchange: it}}", "exchange it: policy a still uses it"),
+        ("exchanges: {a: {kind: direct, alternate: it}}", "exchange it: exchange a still uses it"),
+    ] {
+        let changes = Namespace::with(used).changes(2, user, true);
+        assert!(changes.iter().any(|change| change.starts_with(refusal)), "{changes:?}");
+    }
+}
+
+#[test]
+fn a_queue_is_pruned_in_the_run_that_points_its_schedule_elsewhere() {
+    let before = "queues: {old: {}}\nschedules: {a: {cron: 0 9 * * *, message: {queue: old}}}";
+    let changes = Namespace::with(before).changes(2, &before.replace("old", "new"), true);
+    assert_eq!(changes[2], "queue old: Delete");
 }
 
 #[test]
