@@ -40,11 +40,11 @@ impl ObjectId {
         matches!(&self.0, Id::Exchange(name) if standard_exchange(name).is_some())
     }
 
-    /// Deletes the object if it exists. The server refuses a queue with messages, and an exchange with bindings.
+    /// Deletes the object if it exists. The server refuses one with messages, and an exchange with bindings.
     pub(crate) async fn delete(&self, client: &Client) -> Result<(), Error> {
         let deleted = match &self.0 {
             Id::Queue(name) => client.delete_queue(name, true, false).await.map(drop),
-            Id::Exchange(name) => client.delete_exchange(name, true).await,
+            Id::Exchange(name) => client.delete_exchange_if_empty(name, true).await,
             Id::Binding(binding) => client.unbind(binding.clone().into()).await.map(drop),
             Id::Policy(name) => client.delete_policy(name).await,
             Id::OperatorPolicy(name) => client.delete_operator_policy(name).await,

@@ -245,8 +245,8 @@ fn deletion_rank(id: &ObjectId) -> u8 {
     }
 }
 
-/// Describes the messages in a queue or a delayed exchange, if it has any. For a queue, this only predicts the check
-/// that the server makes as part of the deletion.
+/// Describes the messages in a queue or a delayed exchange, if it has any. This only predicts the check that the
+/// server makes as part of the deletion.
 fn messages_in(state: &NamespaceState, id: &ObjectId) -> Option<String> {
     let queue = match &id.0 {
         Id::Queue(name) => name.clone(),

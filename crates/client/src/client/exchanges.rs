@@ -224,7 +224,13 @@ impl Client {
     /// - [`Error::FailedPrecondition`] if `if_unused` is set and the exchange has a binding.
     /// - [`Error::Unknown`] if a response was lost and the exchange no longer existed when the call was retried.
     pub async fn delete_exchange(&self, exchange: impl Into<String>, if_unused: bool) -> Result<(), Error> {
-        let message = v1::DeleteExchangeRequest { exchange: exchange.into(), if_unused };
+        let message = v1::DeleteExchangeRequest { exchange: exchange.into(), if_unused, if_empty: false };
+        self.core.call(Policy::WRITE, message).await.deleted().map(drop)
+    }
+
+    /// Like [`Client::delete_exchange`], but fails with [`Error::FailedPrecondition`] if the exchange holds messages.
+    pub async fn delete_exchange_if_empty(&self, exchange: impl Into<String>, if_unused: bool) -> Result<(), Error> {
+        let message = v1::DeleteExchangeRequest { exchange: exchange.into(), if_unused, if_empty: true };
         self.core.call(Policy::WRITE, message).await.deleted().map(drop)
     }
 

@@ -92,6 +92,9 @@ pub struct DeleteExchange {
     /// Whether to refuse the deletion if the exchange has bindings.
     #[prost(bool, tag = "2")]
     pub if_unused: bool,
+    /// Whether to refuse the deletion if the exchange holds delayed messages.
+    #[prost(bool, tag = "3")]
+    pub if_empty: bool,
 }
 
 /// A rule that routes matching messages from an exchange to a queue or another exchange.

@@ -67,7 +67,7 @@ fn declarations() -> Vec<Command> {
         Command::Bind(bind("events", "rest", "rest.*", DestinationKind::Exchange)),
         Command::Bind(unbound.clone()),
         Command::Unbind(Unbind { binding: unbound }),
-        Command::DeleteExchange(DeleteExchange { exchange: "gone".into(), if_unused: true }),
+        Command::DeleteExchange(DeleteExchange { exchange: "gone".into(), if_unused: true, if_empty: false }),
     ]
 }
 

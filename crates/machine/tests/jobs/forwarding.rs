@@ -215,9 +215,22 @@ fn unroutable_messages_outlast_the_sweep_of_their_burst() {
 }
 
 #[test]
+fn if_empty_deletes_an_exchange_only_once_it_holds_no_messages() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.publish([later(named("held"), DUE_MS)]);
+    let delete = DeleteExchange { exchange: "later".into(), if_unused: false, if_empty: true };
+
+    let refusal = node.refusal(Command::DeleteExchange(delete.clone()));
+    assert_eq!(refusal, Refusal::QueueNotEmpty { queue: HOLDING.into(), messages: 1 });
+
+    node.run_until(5000);
+    assert_eq!(node.apply(Command::DeleteExchange(delete)), Reply::Done);
+}
+
+#[test]
 fn a_holding_queue_that_is_deleted_before_its_sweep_leaves_no_rows() {
     let mut node = before_sweep();
-    node.apply(Command::DeleteExchange(DeleteExchange { exchange: "later".into(), if_unused: false }));
+    node.apply(Command::DeleteExchange(DeleteExchange { exchange: "later".into(), if_unused: false, if_empty: false }));
     for queue in [HOLDING, "other"] {
         node.apply(Command::DeleteQueue(DeleteQueue { queue: queue.into(), ..Default::default() }));
     }

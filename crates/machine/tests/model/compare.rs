@@ -204,7 +204,8 @@ impl Pair {
             ..Default::default()
         });
         let mut commands: Vec<Command> = queues.map(Command::DeleteQueue).into();
-        let exchanges = EXCHANGES.map(|exchange| DeleteExchange { exchange: exchange.into(), if_unused: false });
+        let exchanges =
+            EXCHANGES.map(|exchange| DeleteExchange { exchange: exchange.into(), if_unused: false, if_empty: false });
         commands.extend(exchanges.map(Command::DeleteExchange));
         commands.push(Command::DeleteProducer(DeleteProducer { producer_id: DURABLE_PRODUCER.into() }));
         self.entry(commands)?;

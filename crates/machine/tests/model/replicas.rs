@@ -98,7 +98,8 @@ impl<I: Invariants> Replicas<I> {
     /// Deletes all resources with the messages still in them, and checks that no rows are leaked.
     fn delete_all(&mut self) -> Checked {
         let schedules = SCHEDULES.map(|schedule| DeleteSchedule { schedule: schedule.into() });
-        let exchanges = EXCHANGES.map(|exchange| DeleteExchange { exchange: exchange.into(), if_unused: false });
+        let exchanges =
+            EXCHANGES.map(|exchange| DeleteExchange { exchange: exchange.into(), if_unused: false, if_empty: false });
         let mut commands = Vec::from(schedules.map(Command::DeleteSchedule));
         commands.extend(exchanges.map(Command::DeleteExchange));
         commands.push(Command::DeleteProducer(DeleteProducer { producer_id: DURABLE_PRODUCER.into() }));

@@ -204,7 +204,11 @@ impl Broker {
             follower.apply(&mut store, at_ms, vec![command]).unwrap();
         }
         assert!(store.rows().eq(self.store.rows()), "the replicas have diverged");
-        self.apply(Command::DeleteExchange(DeleteExchange { exchange: EXCHANGE.into(), if_unused: false }));
+        self.apply(Command::DeleteExchange(DeleteExchange {
+            exchange: EXCHANGE.into(),
+            if_unused: false,
+            if_empty: false,
+        }));
         for (_, queue) in queues() {
             self.apply(Command::DeleteQueue(DeleteQueue { queue, ..Default::default() }));
         }

@@ -35,7 +35,11 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
         "declare-exchange" => declare_exchange(words),
         "delete-exchange" => {
             let exchange = words.next("exchange")?.into();
-            Ok(Command::DeleteExchange(DeleteExchange { exchange, if_unused: words.flag("if_unused") }))
+            Ok(Command::DeleteExchange(DeleteExchange {
+                exchange,
+                if_unused: words.flag("if_unused"),
+                if_empty: false,
+            }))
         }
         "bind" => Ok(Command::Bind(binding(words)?)),
         "unbind" => Ok(Command::Unbind(Unbind { binding: binding(words)? })),

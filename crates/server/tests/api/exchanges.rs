@@ -118,7 +118,7 @@ async fn exchanges_and_bindings_are_listed_in_pages_and_deleted() {
     let page = client.exchanges.list_bindings(next).await.unwrap().into_inner();
     assert_eq!((&page.bindings[..], page.next_page_token), (&[to_queue("all", "c")][..], 0));
 
-    let delete = v1::DeleteExchangeRequest { exchange: "logs".into(), if_unused: true };
+    let delete = v1::DeleteExchangeRequest { exchange: "logs".into(), if_unused: true, if_empty: false };
     let in_use = client.exchanges.delete_exchange(delete.clone()).await.unwrap_err();
     assert_eq!(in_use.code(), Code::FailedPrecondition);
     let delete = v1::DeleteExchangeRequest { if_unused: false, ..delete };

@@ -76,6 +76,15 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteExchange) -> Apply
     if command.if_unused && bindings > 0 {
         return Err(Refusal::ExchangeInUse { exchange: command.exchange, bindings }.into());
     }
+    if command.if_empty
+        && let Some(queue_id) = step.queues.holding_queue(&command.exchange)
+    {
+        let queue = &step.queues[queue_id];
+        let messages = queue.message_count();
+        if messages > 0 {
+            return Err(Refusal::QueueNotEmpty { queue: queue.name.clone(), messages }.into());
+        }
+    }
     remove_bindings(step, step.topology.bindings_touching(Destination::Exchange(id)));
     remove_exchange(step, id);
     Ok(Reply::Done)

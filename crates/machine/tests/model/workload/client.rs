@@ -165,9 +165,11 @@ impl Client {
                 Command::Demand(Demand { consumer, attachment, count: *count })
             }
             Op::DeclareExchange(declare) => Command::DeclareExchange(declare.clone()),
-            Op::DeleteExchange { exchange, if_unused } => {
-                Command::DeleteExchange(DeleteExchange { exchange: EXCHANGES[*exchange].into(), if_unused: *if_unused })
-            }
+            Op::DeleteExchange { exchange, if_unused } => Command::DeleteExchange(DeleteExchange {
+                exchange: EXCHANGES[*exchange].into(),
+                if_unused: *if_unused,
+                if_empty: false,
+            }),
             Op::Bind(binding) => Command::Bind(binding.clone()),
             Op::Unbind(binding) => Command::Unbind(Unbind { binding: binding.clone() }),
             Op::Mutate { messages, mutation: new, rights, producer } => {

@@ -96,8 +96,8 @@ impl ExchangesHandler {
         request: v1::DeleteExchangeRequest,
     ) -> Result<v1::DeleteExchangeResponse, RequestError> {
         check(&request.exchange)?;
-        let command =
-            Command::DeleteExchange(DeleteExchange { exchange: request.exchange, if_unused: request.if_unused });
+        let v1::DeleteExchangeRequest { exchange, if_unused, if_empty } = request;
+        let command = Command::DeleteExchange(DeleteExchange { exchange, if_unused, if_empty });
         route_removal::authorize(&self.executor, &call.caller, &command).await?;
         self.executor.execute(command).await?;
         Ok(v1::DeleteExchangeResponse {})

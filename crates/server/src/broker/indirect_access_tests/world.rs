@@ -174,8 +174,9 @@ impl World {
                 self.send(user, &request, Command::UpdateQueue(validate::update_queue(request.clone()).unwrap()))
             }
             Op::RecreateExchange { name, alternate, is_delayed } => {
-                let command = DeleteExchange { exchange: name.to_string(), if_unused: false };
-                let request = v1::DeleteExchangeRequest { exchange: name.to_string(), if_unused: false };
+                let command = DeleteExchange { exchange: name.to_string(), if_unused: false, if_empty: false };
+                let request =
+                    v1::DeleteExchangeRequest { exchange: name.to_string(), if_unused: false, if_empty: false };
                 self.send(user, &request, Command::DeleteExchange(command));
                 let request = v1::DeclareExchangeRequest {
                     exchange: request.exchange,
