@@ -51,6 +51,8 @@ async fn a_calendar_changes_with_its_version_and_is_deleted_once_unused() {
     assert_eq!(shell.query("calendar list").await[0]["name"], "office");
     shell.run_failing("calendar describe ofice", "did you mean `office`?").await;
 
+    assert!(shell.run_ok(&format!("{OFFICE} --version 2")).await.contains("warning: removed 2 dates"));
+
     shell.run_failing("calendar delete office", "dwell calendar describe").await;
     shell.run_ok("queue delete calls").await;
     shell.run_ok("calendar delete office").await;

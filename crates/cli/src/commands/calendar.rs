@@ -105,18 +105,23 @@ async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyho
     let calendar = &arguments.calendar;
     let mut definition = arguments.definition.definition();
 
-    if arguments.keep_dates {
-        let current = match client.get_calendar(calendar).await {
-            Ok(report) => report.calendar.and_then(|calendar| calendar.definition),
-            Err(error) if error.reason() == Some(ErrorReason::CalendarNotFound) => None,
-            Err(error) => return Err(error.into()),
-        };
-        let current = current.unwrap_or_default();
+    let current = match client.get_calendar(calendar).await {
+        Ok(report) => report.calendar.and_then(|calendar| calendar.definition),
+        Err(error) if error.reason() == Some(ErrorReason::CalendarNotFound) => None,
+        Err(error) => return Err(error.into()),
+    };
+    let current = current.unwrap_or_default();
 
+    if arguments.keep_dates {
         definition.dates = dates::merge(&current.dates, &definition.dates);
         definition.last_year_covered = arguments.definition.last_year_covered.unwrap_or(current.last_year_covered);
     }
 
-    let declared = client.declare_calendar(calendar, definition, arguments.version).await?;
+    let removed = dates::merge(&current.dates, &definition.dates).len() - definition.dates.len();
+    let mut declared = client.declare_calendar(calendar, definition, arguments.version).await?;
+    if declared.updated && removed > 0 {
+        let removed = output::plural(removed, "date");
+        declared.warnings.push(format!("removed {removed}; to keep imported holidays, pass --keep-dates"));
+    }
     render::print_declared(global.output, calendar, &declared)
 }
