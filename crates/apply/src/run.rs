@@ -76,7 +76,8 @@ pub async fn apply(client: &Client, file: &File, options: Options, report: &dyn 
 
     let failures = summary::failures(&plan);
     let verb = if options.dry_run { "cannot be made" } else { "not made" };
-    ensure!(failures == 0, "{} of file {name} {verb}; see above", plural(failures, "change"));
+    let cause = summary::first_refusal(&plan).unwrap_or_else(|| "see above".to_owned());
+    ensure!(failures == 0, "{} of file {name} {verb}; {cause}", plural(failures, "change"));
     printed
 }
 

@@ -36,7 +36,8 @@ pub struct Export {
 /// # Errors
 /// Fails if a request fails, or if an object cannot be written exactly.
 pub async fn export(client: &Client, name: &str) -> Result<Export> {
-    let applied_version = client.find_file(name).await?.map_or(0, |record| record.version);
+    let record = client.find_file(name).await.with_context(|| format!("cannot read the version of file {name}"))?;
+    let applied_version = record.map_or(0, |record| record.version);
     write(NamespaceState::read_all(client).await?, name, applied_version, SystemTime::now())
 }
 

@@ -13,6 +13,14 @@ pub fn failures(plan: &Plan) -> usize {
     plan.steps.iter().filter(|step| !matches!(step.outcome, Outcome::Planned | Outcome::Done)).count()
 }
 
+/// Describes the first refused step, which a long list of skipped ones would bury.
+pub fn first_refusal(plan: &Plan) -> Option<String> {
+    plan.steps.iter().find_map(|step| match &step.outcome {
+        Outcome::Refused(reason) => Some(format!("{}: {reason}", step.id)),
+        _ => None,
+    })
+}
+
 /// Prints a line for each object that changes or fails to, then the warnings, and then the totals.
 pub fn print(file: &File, plan: &Plan, dry_run: bool, report: &dyn Report) -> Result<()> {
     let [created, updated, deleted] =

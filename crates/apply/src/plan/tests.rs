@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::secrets::Secret;
-use crate::snapshot;
+use crate::{snapshot, summary};
 
 const SECRET: &str = "whsec_MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIz";
 const SHOP: &str = r#"
@@ -246,6 +246,13 @@ fn a_queue_is_pruned_in_the_run_that_points_its_schedule_elsewhere() {
     let before = "queues: {old: {}}\nschedules: {a: {cron: 0 9 * * *, message: {queue: old}}}";
     let changes = Namespace::with(before).changes(2, &before.replace("old", "new"), true);
     assert_eq!(changes[2], "queue old: Delete");
+}
+
+#[test]
+fn the_cause_of_a_failure_is_the_refused_object_and_not_a_skipped_one() {
+    let mut plan = Namespace::with("").plan(2, "queues: {a: {}, b: {calendar: absent}}", false).unwrap().unwrap();
+    plan.skip_rest("of b");
+    assert!(summary::first_refusal(&plan).unwrap().starts_with("queue b: calendar absent"));
 }
 
 #[test]

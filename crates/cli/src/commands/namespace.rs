@@ -77,7 +77,7 @@ pub enum NamespaceCommand {
     Export {
         /// Namespace name
         name: String,
-        /// Value of the file's `name` field [default: the namespace name]
+        /// Value of the file's `name` field, on which you need a permission [default: the namespace name]
         #[arg(long, value_name = "NAME")]
         file_name: Option<String>,
     },
