@@ -512,7 +512,9 @@ type DeleteExchangeRequest struct {
 	// The name of the exchange.
 	Exchange string `protobuf:"bytes,2,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	// If true, the call fails if the exchange has any bindings.
-	IfUnused      bool `protobuf:"varint,3,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`
+	IfUnused bool `protobuf:"varint,3,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`
+	// If true, the call fails if the exchange holds delayed messages.
+	IfEmpty       bool `protobuf:"varint,4,opt,name=if_empty,json=ifEmpty,proto3" json:"if_empty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,6 +559,13 @@ func (x *DeleteExchangeRequest) GetExchange() string {
 func (x *DeleteExchangeRequest) GetIfUnused() bool {
 	if x != nil {
 		return x.IfUnused
+	}
+	return false
+}
+
+func (x *DeleteExchangeRequest) GetIfEmpty() bool {
+	if x != nil {
+		return x.IfEmpty
 	}
 	return false
 }
@@ -1232,10 +1241,11 @@ const file_dwell_v1_exchanges_proto_rawDesc = "" +
 	" \x01(\x0e2\x16.dwell.v1.HashPropertyR\fhashPropertyJ\x04\b\x01\x10\x02\"O\n" +
 	"\x17DeclareExchangeResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"V\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"q\n" +
 	"\x15DeleteExchangeRequest\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\tR\bexchange\x12\x1b\n" +
-	"\tif_unused\x18\x03 \x01(\bR\bifUnusedJ\x04\b\x01\x10\x02\"\x18\n" +
+	"\tif_unused\x18\x03 \x01(\bR\bifUnused\x12\x19\n" +
+	"\bif_empty\x18\x04 \x01(\bR\aifEmptyJ\x04\b\x01\x10\x02\"\x18\n" +
 	"\x16DeleteExchangeResponse\"\x86\x01\n" +
 	"\x14ListExchangesRequest\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +

@@ -52,7 +52,7 @@ type ExchangesClient interface {
 	// Errors:
 	//
 	// - `NOT_FOUND`: The exchange does not exist.
-	// - `FAILED_PRECONDITION`: `if_unused` is set and the exchange has bindings.
+	// - `FAILED_PRECONDITION`: `if_unused` is set and the exchange has bindings, or `if_empty` is set and it holds messages.
 	DeleteExchange(ctx context.Context, in *DeleteExchangeRequest, opts ...grpc.CallOption) (*DeleteExchangeResponse, error)
 	// Lists exchanges, ordered by name. The list is filtered by permission, as in `Queues.ListQueues`.
 	ListExchanges(ctx context.Context, in *ListExchangesRequest, opts ...grpc.CallOption) (*ListExchangesResponse, error)
@@ -161,7 +161,7 @@ type ExchangesServer interface {
 	// Errors:
 	//
 	// - `NOT_FOUND`: The exchange does not exist.
-	// - `FAILED_PRECONDITION`: `if_unused` is set and the exchange has bindings.
+	// - `FAILED_PRECONDITION`: `if_unused` is set and the exchange has bindings, or `if_empty` is set and it holds messages.
 	DeleteExchange(context.Context, *DeleteExchangeRequest) (*DeleteExchangeResponse, error)
 	// Lists exchanges, ordered by name. The list is filtered by permission, as in `Queues.ListQueues`.
 	ListExchanges(context.Context, *ListExchangesRequest) (*ListExchangesResponse, error)
