@@ -319,8 +319,10 @@ def check_prepare(documents_of_case, findings, case):
         if "secrets" in rule["resources"] and rule["verbs"] != ["create"]:
             findings.expect(rule.get("resourceNames"), f"{case}: the prepare Job can access every Secret")
     # A rollback would overwrite a Secret or shrink a claim, and a change to a ConfigMap would reach old pods.
+    # The file of `dwell apply` is exempt, because only its Job reads it, and its version orders the changes.
     shared = [place(document) for document in documents_of_case
-              if document["kind"] in ("Secret", "PersistentVolumeClaim") or "data" in document]
+              if document["kind"] in ("Secret", "PersistentVolumeClaim")
+              or "data" in document and not document["metadata"]["name"].endswith("-apply")]
     findings.expect(not shared, f"{case}: the release must not own {shared}")
 
 

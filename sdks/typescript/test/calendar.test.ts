@@ -40,15 +40,17 @@ test("a calendar is declared, previewed, updated and deleted", async () => {
 });
 
 test("a queue reports when its calendar opens or its pause ends", async () => {
-  const { client } = await namespace();
-  const dates = [0, 1, 2].map((days) => ({ date: new Date(Date.now() + days * DAY_MS).toISOString().slice(0, 10) }));
+  const testNamespace = await namespace();
+  const { client } = testNamespace;
+  const nowMs = (await testNamespace.now()).getTime();
+  const dates = [0, 1, 2].map((days) => ({ date: new Date(nowMs + days * DAY_MS).toISOString().slice(0, 10) }));
   const holidays = await client.calendar("holidays").declare({ weekly, dates });
   const queue = await client.queue("texts").declare({ calendar: holidays.name });
   const { status, opensAt } = await queue.describe();
   assert.deepEqual([status, opensAt], ["closed", (await holidays.preview()).dueAt]);
   await assert.rejects(holidays.delete(), FailedPrecondition);
 
-  const pausedUntil = new Date(Date.now() + DAY_MS);
+  const pausedUntil = new Date(nowMs + DAY_MS);
   await queue.update({ calendar: null, pausedUntil });
   assert.deepEqual((await queue.describe()).opensAt, pausedUntil);
 });
