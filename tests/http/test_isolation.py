@@ -34,10 +34,14 @@ def shared(tmp_path_factory):
     with Node(tmp_path_factory.mktemp("isolation"), users=True) as node:
         api = node.wait_until_ready().api
         api.put(f"/namespaces/{SECRETS[0]}")
+        # Every user may read a calendar, but must not learn which other queues and schedules use it.
+        days = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
+        api.put("/calendars/always", {"weekly": [{"days": days, "start": "00:00", "end": "24:00"}]})
         for name in ["mine", *SECRETS]:
-            api.put(f"/queues/{name}", {"dead_letter": {"routing_key": "missing"}})
+            api.put(f"/queues/{name}", {"calendar": "always", "dead_letter": {"routing_key": "missing"}})
             api.put(f"/exchanges/{name}", {"kind": "fanout"})
-            api.put(f"/schedules/{name}", {"every": "2h", "firings_max": 2, "message": {"queue": name}})
+            schedule = {"every": "2h", "firings_max": 2, "calendar": "always", "message": {"queue": name}}
+            api.put(f"/schedules/{name}", schedule)
             api.post("/exchanges/mine/bindings", {"queue": name})
             api.post(f"/exchanges/{name}/bindings", {"queue": "mine"})
             api.publish(name, id=name, body=name, delay="1h")
@@ -79,6 +83,7 @@ def test_totals_cover_only_the_users_queue(shared, user):
 def test_no_read_mentions_another_resource(user):
     sequence = user.items("/queues/mine/messages")[0]["sequence"]
     names = {"queue": "mine", "exchange": "mine", "schedule": "mine", "namespace": "default", "sequence": sequence}
+    names["calendar"] = "always"
     user.fails(403, "permission_denied", "GET", "/connections")
     for method, path in user.operations():
         if method == "GET" and path != "/connections":
