@@ -39,7 +39,7 @@ pub enum Object {
     },
 }
 
-/// What a valid object needs.
+/// The action that makes an object match its declaration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Creates the object.

@@ -19,7 +19,7 @@ use crate::planner::Planner;
 use crate::references::References;
 use crate::state::{NamespaceState, holding_queue};
 
-/// What a step does to its object.
+/// The effect of a step on its object.
 #[derive(Debug)]
 pub enum Change {
     Declare(Object, Action),

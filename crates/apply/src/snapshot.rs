@@ -24,7 +24,7 @@ use crate::state::{NamespaceState, own_settings};
 pub struct Export {
     /// The file, in YAML.
     pub text: String,
-    /// The same file, in JSON.
+    /// The file, in JSON.
     pub json: Value,
     /// The push queues whose secrets must be added before the file can create them elsewhere.
     pub queues_with_secrets: Vec<String>,

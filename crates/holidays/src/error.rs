@@ -30,7 +30,7 @@ pub enum Error {
         name: String,
         /// The line on which the event begins.
         line: usize,
-        /// What is wrong with it.
+        /// The reason that the event is invalid.
         problem: Problem,
     },
     /// The events would take too long to expand.
@@ -38,7 +38,7 @@ pub enum Error {
     TooManyDays,
 }
 
-/// What is wrong with an event.
+/// The reason that an event is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// It has no date.

@@ -17,7 +17,7 @@ pub struct Selection {
     pub working_days: Vec<Pattern>,
 }
 
-/// What an event makes of its dates. If two events share a date, the greater kind applies.
+/// The kind of day that an event defines. If two events share a date, the greater kind applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DayKind {
     /// A day off.

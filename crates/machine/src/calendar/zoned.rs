@@ -1,7 +1,7 @@
 //! The arithmetic of a calendar on instants.
 //!
 //! A repeated local time means its first occurrence. The calendar therefore follows a clock that never runs backward:
-//! while local times repeat, it stands still at the latest one that it has shown.
+//! during a repeated interval, it stays at the latest local time that it has reached.
 
 use super::error::CalendarError;
 use super::hours::{DAY_MS, Hours};

@@ -9,7 +9,7 @@ pub const START_MS: u64 = 1_796_140_800_000 - 2000;
 const ZONE: &str = "America/Vancouver";
 const HOUR_MS: u64 = 3_600_000;
 
-/// What the broker has been told about the calendar.
+/// The calendar as it was declared to the broker.
 #[derive(Default)]
 pub struct DailyHour {
     hour: u64,
