@@ -205,7 +205,9 @@ impl Batcher {
 #[cfg(test)]
 mod tests {
     use dwell_machine::limits::{CREDIT_MAX, HEADERS_MAX};
-    use dwell_machine::{Ack, Attach, Binding, Publish, PublishMessage, Release};
+    use dwell_machine::{
+        Ack, Attach, Binding, Mutate, MutateById, ProducerSequence, Publish, PublishMessage, Release, Transact,
+    };
     use futures::FutureExt as _;
     use tokio::sync::oneshot;
 
@@ -250,14 +252,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn abandoned_publishes_do_not_delay_their_retries() {
-        let (queue, mut batches) = batches();
+    async fn abandoned_commands_do_not_delay_their_retries() {
+        let producer = Some(ProducerSequence::default());
         let messages = vec![PublishMessage { exchange: "events".into(), ..PublishMessage::default() }];
-        let numbered = Command::Publish(Publish { messages, producer: Some(Default::default()) });
-        (0..100).for_each(|_| queue.submit(pending(numbered.clone(), Batching::Immediate)));
-        let (reply, _waiting) = oneshot::channel();
-        queue.submit(Pending::new(numbered, Batching::Immediate, reply));
-        assert_eq!((batches.next().await.unwrap().len(), batches.waiting()), (1, 0));
+        let publish = Publish { messages, producer: producer.clone() };
+        let numbered = [
+            Command::Publish(publish.clone()),
+            Command::Transact(Transact { acks: Vec::new(), publish }),
+            Command::Mutate(Mutate { producer: producer.clone(), ..Mutate::default() }),
+            Command::MutateById(MutateById { producer, ..MutateById::default() }),
+        ];
+
+        for command in numbered {
+            let (queue, mut batches) = batches();
+            (0..100).for_each(|_| queue.submit(pending(command.clone(), Batching::Immediate)));
+            let (reply, _waiting) = oneshot::channel();
+            queue.submit(Pending::new(command.clone(), Batching::Immediate, reply));
+            assert_eq!((batches.next().await.unwrap().len(), batches.waiting()), (1, 0), "{command:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! Commands waiting to be batched into a log entry, and estimates of their size.
 
 use dwell_machine::limits::MUTATE_STEP_MAX;
-use dwell_machine::{Ack, Command, Extend, Mutate, PublishMessage, Receive, Reply};
+use dwell_machine::{Ack, Command, Extend, Mutate, MutateById, PublishMessage, Receive, Reply, Transact};
 use tokio::sync::oneshot;
 
 use crate::peer::announcements::UnsupportedCommand;
@@ -56,13 +56,17 @@ impl Pending {
         Pending { weight: weight(&command), command, batching, reply }
     }
 
-    /// Returns whether this is an idempotent publish whose caller has stopped waiting. A publish is idempotent if it
-    /// has a producer sequence number.
+    /// Returns whether this command has a producer sequence number, and its caller has stopped waiting.
     ///
-    /// Such a publish is dropped, because the producer resends all its requests after a timeout. If the retries had to
+    /// Such a command is dropped, because the producer resends all its requests after a timeout. If the retries had to
     /// wait behind the original requests, they would time out too, and the backlog would keep growing.
     pub fn is_abandoned(&self) -> bool {
-        matches!(&self.command, Command::Publish(publish) if publish.producer.is_some()) && self.reply.is_closed()
+        let producer = match self.command.unpinned() {
+            Command::Publish(publish) | Command::Transact(Transact { publish, .. }) => &publish.producer,
+            Command::Mutate(Mutate { producer, .. }) | Command::MutateById(MutateById { producer, .. }) => producer,
+            _ => return false,
+        };
+        producer.is_some() && self.reply.is_closed()
     }
 }
 
