@@ -19,6 +19,7 @@ use std::time::Duration;
 use dwell_machine::limits::{PUBLISH_MESSAGES_MAX, ROUTING_COST_MAX};
 use dwell_machine::{Command, Reply, Transact};
 use dwell_pools::Share;
+use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
 use tokio::time::Instant;
 
 use super::pending::{ITEM_WEIGHT, Pending};
@@ -27,9 +28,13 @@ use crate::types::FairnessKey;
 /// The per-user limit on the estimated cost of in-flight commands. At the limit, further routing and scan commands from
 /// that user must wait.
 const COST_IN_FLIGHT_MAX: usize = ROUTING_COST_MAX;
-/// The minimum cost estimate for routing or a mutation by ID. The actual cost of such a command can exceed its
-/// estimate. The minimum bounds the resulting overload by limiting each user to 64 such commands in flight.
-const COST_MIN: usize = COST_IN_FLIGHT_MAX.div_ceil(64);
+/// The minimum cost estimate for routing. The actual cost of such a command can exceed its estimate. The minimum bounds
+/// the resulting overload by limiting each user to 64 such commands in flight.
+const ROUTING_COST_MIN: usize = COST_IN_FLIGHT_MAX.div_ceil(64);
+/// The minimum cost estimate for a mutation by ID. A routing command carries a batch of messages, whereas each mutation
+/// is a command of its own. This minimum therefore lets a whole batch of them share one commit. It also bounds the
+/// overload if they all match far more messages than the user's recent ones did.
+const BY_ID_COST_MIN: usize = COST_IN_FLIGHT_MAX / BATCHED_MUTATIONS_MAX;
 /// The factor that converts routing cost to batch weight. It is chosen so that a command with the maximum routing cost
 /// fills a whole batch.
 const WEIGHT_PER_COST_UNIT: usize = 20;
@@ -162,7 +167,7 @@ impl FairQueue {
                 // Assume the maximum cost for a user's first such command.
                 let units = peak.current().map_or(COST_IN_FLIGHT_MAX, |units| units * items);
                 pending.weight += units.min(COST_IN_FLIGHT_MAX) * WEIGHT_PER_COST_UNIT;
-                units.max(COST_MIN)
+                units.max(if work == Work::ById { BY_ID_COST_MIN } else { ROUTING_COST_MIN })
             }
         };
         let ticket = Ticket { key, work, units, weight, begun: Instant::now() };
@@ -353,12 +358,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn mutations_by_id_run_together_until_one_is_expensive() {
+    async fn a_batch_of_mutations_by_id_runs_together_until_one_is_expensive() {
         let mut fair_queue = FairQueue::default();
         fair_queue.submit("ann", 1, &publish("", 1));
         fair_queue.round(None);
         fair_queue.submit("eve", 1000, &Command::MutateById(MutateById::default()));
-        assert_eq!([100, ROUTING_COST_MAX, 100].map(|cost| fair_queue.round(Some(cost))), [1, 64, 1]);
+        let rounds = [100, ROUTING_COST_MAX, 100].map(|cost| fair_queue.round(Some(cost)));
+        assert_eq!(rounds, [1, BATCHED_MUTATIONS_MAX + 1, 1], "the last command that starts may exceed the limit");
     }
 
     #[test]
