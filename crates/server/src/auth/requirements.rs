@@ -211,8 +211,10 @@ impl PermissionRule for externalscaler::ScaledObjectRef {
     }
 }
 
+/// Returns the requirements for a mutation. In a batch, one without a target is a withdrawal, whose client must be able
+/// to tell whether it was permitted.
 pub fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
-    target.map_or(vec![User], |target| vec![Recall(&target.queue)])
+    vec![target.map_or(Requirement::AnyChange, |target| Recall(&target.queue))]
 }
 
 /// Returns the permissions needed to modify the messages that match a filter. A dry run needs the same permissions,

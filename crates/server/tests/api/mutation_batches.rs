@@ -136,8 +136,9 @@ async fn a_denied_request_does_not_stop_its_batch_and_creates_no_producer() {
         let request = v1::RecallRequest { target: None, producer: Some(numbered(sequence)) };
         batch_of([Request::Recall(request)]).encode_to_vec()
     };
-    for (user, sequence, next) in [(team, 3, 4), (Caller::new(address, "guest"), 1, 1)] {
-        user.call(path, withdrawal(sequence)).await.unwrap_err();
+    let guest = Caller::new(address, "guest");
+    for (user, sequence, code, next) in [(team, 3, Code::InvalidArgument, 4), (guest, 1, Code::PermissionDenied, 1)] {
+        assert_eq!(user.call(path, withdrawal(sequence)).await.unwrap_err().code(), code);
         let producer = user.call("/dwell.v1.Messages/GetProducer", request.encode_to_vec()).await.unwrap();
         assert_eq!(v1::GetProducerResponse::decode(producer).unwrap().next_sequence, next);
     }
