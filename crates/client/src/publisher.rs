@@ -89,8 +89,7 @@ impl Publisher {
     /// # Errors
     ///
     /// This method returns [`Error::Closed`] if the publisher has shut down, and [`Error::InvalidArgument`] if the
-    /// request is too large to send. It returns [`Error::Unavailable`] if a cancelled recall or reschedule, which it
-    /// waits for, is still in flight at the retry deadline. All other errors come from the confirm.
+    /// request is too large to send. All other errors come from the confirm.
     ///
     /// These errors guarantee that no message was stored:
     ///
@@ -169,8 +168,13 @@ impl Publisher {
         let byte_capacity = self.shared.bytes.clone().acquire_many_owned(units).await.map_err(|_| Error::Closed)?;
         let place = places.clone().acquire_owned().await.map_err(|_| Error::Closed)?;
         let deadline = Instant::now() + self.shared.core.options.retry_deadline;
-        self.shared.core.wait_for_fence(deadline).await?;
         let (answer, receiver) = oneshot::channel();
+        if let Err(error) = self.shared.core.wait_for_fence(deadline).await {
+            // This publish has failed, but the publisher remains usable. Sending cannot fail while `receiver` is here.
+            let _ = answer.send(Err(error));
+            return Ok(Confirm { answer: receiver });
+        }
+
         let room = Capacity { _place: place, _bytes: byte_capacity };
         let waiter = Waiter::new(messages.len(), deadline, answer, room);
         // Messages are batched by queue or by exchange, so a message addressed directly to several queues cannot be

@@ -1,15 +1,18 @@
 //! The batching of concurrent recalls, tested against a scripted node.
 
+use std::fmt::Debug;
 use std::pin::pin;
 use std::time::Duration;
 
-use dwell_client::{Client, Error, ErrorReason, Mutation, PublishMessage, PublisherOptions, Target, Transaction};
+use dwell_client::{
+    Client, Error, ErrorReason, Mutation, PublishMessage, PublisherOptions, Selection, Target, Transaction,
+};
 use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::batched_mutation::Request;
 use dwell_proto::v1::batched_result::Outcome;
 use futures::FutureExt as _;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Status;
@@ -50,6 +53,30 @@ fn response(reasons: &[Option<ErrorReason>]) -> v1::MutateBatchResponse {
         v1::BatchedResult { outcome: refused.or(Some(Outcome::Response(v1::MutationResponse::default()))) }
     };
     v1::MutateBatchResponse { results: reasons.iter().map(result).collect() }
+}
+
+/// Checks that `batch` withdraws `numbers`. Returns the response for a user who may do that.
+fn withdrawal_response(batch: v1::MutateBatchRequest, numbers: &[v1::ProducerSequence]) -> v1::MutateBatchResponse {
+    let withdrawn = |number: &v1::ProducerSequence| v1::RecallRequest { target: None, producer: Some(number.clone()) };
+    assert_eq!(recalls_of(batch), numbers.iter().map(withdrawn).collect::<Vec<_>>());
+    response(&vec![Some(ErrorReason::InvalidField); numbers.len()])
+}
+
+/// Returns the next batch, and fails if `publish` ends first.
+async fn batch_before<T: Debug>(
+    publish: impl Future<Output = T>,
+    batches: &mut mpsc::Receiver<BatchCall>,
+) -> BatchCall {
+    tokio::select! {
+        result = publish => panic!("the publish did not wait: {result:?}"),
+        batch = batches.recv() => batch.unwrap(),
+    }
+}
+
+async fn pass_deadline() {
+    tokio::time::pause();
+    tokio::time::advance(RETRY_DEADLINE).await;
+    tokio::time::resume();
 }
 
 #[tokio::test]
@@ -127,7 +154,7 @@ async fn publishes_wait_until_the_batch_of_a_cancelled_call_is_answered() {
 }
 
 #[tokio::test]
-async fn a_cancelled_call_of_its_own_is_withdrawn_before_later_publishes() {
+async fn a_cancelled_call_of_its_own_is_withdrawn_before_later_publishes_and_mutations() {
     let (node, client, mut batches) = start().await;
     let transact = || client.transact(Transaction::new().publish(PublishMessage::new("q", "body")));
     let recall = || client.recall(Target::message_id("q", "a"));
@@ -135,21 +162,84 @@ async fn a_cancelled_call_of_its_own_is_withdrawn_before_later_publishes() {
     assert!(recall().now_or_never().is_none());
 
     let mut transaction = pin!(transact());
-    assert!(transaction.as_mut().now_or_never().is_none());
-    let (batch, answer) = batches.recv().await.unwrap();
+    let (batch, answer) = batch_before(&mut transaction, &mut batches).await;
     let first = node.script.lock().recalls[0].producer.clone().unwrap();
-    let producer = Some(v1::ProducerSequence { sequence: 2, ..first });
-    assert_eq!(recalls_of(batch), [v1::RecallRequest { target: None, producer }]);
+    let withdrawn = withdrawal_response(batch, &[v1::ProducerSequence { sequence: 2, ..first }]);
 
-    // This call takes a round trip, in which an unfenced transaction would be sent.
+    // The bulk call takes a round trip, in which unfenced calls would be sent.
+    let mut mutation = pin!(recall());
     tokio::select! {
         biased;
         result = &mut transaction => panic!("the transaction did not wait: {result:?}"),
-        result = recall() => drop(result.unwrap()),
+        result = &mut mutation => panic!("the recall did not wait: {result:?}"),
+        result = client.recall_matching(Selection::all("q")) => drop(result.unwrap()),
     }
     assert!(node.script.lock().transactions.is_empty());
-    answer.send(Ok(response(&[Some(ErrorReason::InvalidField)]))).unwrap();
+    answer.send(Ok(withdrawn)).unwrap();
     transaction.await.unwrap();
+    mutation.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_batch_that_has_timed_out_is_withdrawn_once_for_all_later_publishes() {
+    let (node, client, mut batches) = start().await;
+    let transact = || client.transact(Transaction::new().publish(PublishMessage::new("q", "body")));
+    let mut recalls = start_recalls(&client, 3);
+    let (batch, answer) = batches.recv().await.unwrap();
+    recalls.remove(0).await.unwrap().unwrap();
+    pass_deadline().await;
+    answer.send(Err(Status::unavailable("the connection between nodes failed"))).unwrap();
+    for result in join_all(recalls).await.into_iter().map(Result::unwrap) {
+        assert!(matches!(result, Err(Error::Timeout { .. })), "{result:?}");
+    }
+
+    let numbers: Vec<_> = recalls_of(batch).into_iter().flat_map(|recall| recall.producer).collect();
+    let mut transactions = pin!(try_join_all([transact(), transact()]));
+    let (batch, answer) = batch_before(&mut transactions, &mut batches).await;
+    assert!(node.script.lock().transactions.is_empty());
+    answer.send(Ok(withdrawal_response(batch, &numbers))).unwrap();
+    tokio::select! {
+        result = transactions => drop(result.unwrap()),
+        batch = batches.recv() => panic!("a second withdrawal: {batch:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_call_whose_retry_was_rejected_stays_in_the_fence_until_it_is_withdrawn() {
+    let (node, client, mut batches) = start().await;
+    let transact = || client.transact(Transaction::new().publish(PublishMessage::new("q", "body")));
+    let answers = [Status::unavailable("the leader changed"), ErrorReason::PermissionDenied.status("revoked")];
+    node.script.lock().recall_answers.extend(answers.map(Err));
+    client.recall(Target::message_id("q", "a")).await.unwrap_err();
+
+    let mut transaction = pin!(transact());
+    let (_, answer) = batch_before(&mut transaction, &mut batches).await;
+    answer.send(Ok(response(&[Some(ErrorReason::PermissionDenied)]))).unwrap();
+    assert!(matches!(transaction.await, Err(Error::PermissionDenied(_))));
+
+    let mut transaction = pin!(transact());
+    let _unanswered = batch_before(&mut transaction, &mut batches).await;
+    pass_deadline().await;
+    assert!(matches!(transaction.await, Err(Error::Unavailable { .. })));
+
+    let mut transaction = pin!(transact());
+    let (batch, answer) = batch_before(&mut transaction, &mut batches).await;
+    assert!(node.script.lock().transactions.is_empty());
+    let number = node.script.lock().recalls[0].producer.clone().unwrap();
+    answer.send(Ok(withdrawal_response(batch, &[number]))).unwrap();
+    transaction.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_call_that_was_never_sent_is_not_withdrawn() {
+    let (_node, client, mut batches) = start().await;
+    // The client is not connected yet.
+    assert!(client.recall(Target::message_id("q", "a")).now_or_never().is_none());
+
+    tokio::select! {
+        result = client.transact(Transaction::new().publish(PublishMessage::new("q", "body"))) => drop(result.unwrap()),
+        batch = batches.recv() => panic!("a withdrawal: {batch:?}"),
+    }
 }
 
 #[tokio::test]
@@ -163,10 +253,15 @@ async fn a_publish_that_times_out_behind_a_cancelled_call_has_no_effect() {
 
     let mut transaction = pin!(client.transact(Transaction::new().publish(PublishMessage::new("q", "body"))));
     assert!(transaction.as_mut().now_or_never().is_none());
-    tokio::time::pause();
-    tokio::time::advance(RETRY_DEADLINE).await;
-    tokio::time::resume();
+    let publisher = client.publisher(PublisherOptions::default());
+    let mut submission = pin!(publisher.submit_one(PublishMessage::new("q", "body")));
+    assert!(submission.as_mut().now_or_never().is_none());
+
+    pass_deadline().await;
     assert!(matches!(transaction.await, Err(Error::Unavailable { .. })));
+    // The AMQP gateway nacks a failed confirm, but closes its connection after a failed submission.
+    let confirm = submission.await.unwrap();
+    assert!(matches!(confirm.await, Err(Error::Unavailable { .. })));
 }
 
 #[tokio::test]

@@ -7,7 +7,8 @@ use std::time::Duration;
 use dwell_proto::api::Operation;
 use dwell_proto::{metadata, v1};
 use futures::FutureExt as _;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Status};
 
@@ -17,7 +18,7 @@ use crate::connection::attempt_error::AttemptError;
 use crate::connection::backoff::Backoff;
 use crate::connection::dialer::Dialer;
 use crate::connection::directory::Directory;
-use crate::connection::fence::PublishFence;
+use crate::connection::fence::{NOT_WITHDRAWN, PublishFence, SequenceRange};
 use crate::connection::pool::{Connection, Connections};
 use crate::connection::scope::Scope;
 use crate::types::error::{Error, is_broken_connection, is_transient};
@@ -161,11 +162,11 @@ impl Core {
         self.call_with(policy, move || Request::new(request.clone())).await
     }
 
-    /// Like [`Self::call`], but calls the `request` closure to build a new request for each attempt.
+    /// Like [`Self::call`], but calls the `request` closure just before each attempt is sent.
     pub(crate) async fn call_with<O: Operation>(
         &self,
         policy: Policy,
-        mut request: impl FnMut() -> Request<O>,
+        request: impl FnMut() -> Request<O>,
     ) -> Outcome<O::Response> {
         let deadline = Instant::now() + self.options.retry_deadline + policy.server_wait;
         if policy.publishes
@@ -173,12 +174,45 @@ impl Core {
         {
             return Outcome { result: Err(error), repeated: false };
         }
+        self.retry(policy, deadline, request).await
+    }
 
+    /// Like [`Self::call_with`], for mutations with the sequence `numbers`. Adds those to the fence if the call ends
+    /// while an attempt may still take effect. `uses_all` returns whether a response shows that they are used up.
+    pub(crate) async fn mutate<O: Operation>(
+        &self,
+        numbers: SequenceRange<&str>,
+        mut request: impl FnMut() -> O,
+        uses_all: fn(&O::Response) -> bool,
+    ) -> Outcome<O::Response> {
+        let deadline = Instant::now() + self.options.retry_deadline;
+        if self.fence.has_unsettled()
+            && let Err(error) = Box::pin(self.withdraw(deadline)).await
+        {
+            return Outcome { result: Err(error), repeated: false };
+        }
+
+        let mut guard = self.fence.guard(numbers);
+        let send = || {
+            guard.is_unsettled = true;
+            Request::new(request())
+        };
+        let outcome = self.retry(Policy::WRITE, deadline, send).await;
+        guard.is_unsettled = outcome.repeated && !outcome.result.as_ref().is_ok_and(uses_all);
+        outcome
+    }
+
+    async fn retry<O: Operation>(
+        &self,
+        policy: Policy,
+        deadline: Instant,
+        mut request: impl FnMut() -> Request<O>,
+    ) -> Outcome<O::Response> {
         let mut backoff = Backoff::default();
         let mut repeated = false;
         let mut last = AttemptError::default();
         loop {
-            let (reason, hint) = match self.attempt(policy, request(), deadline + policy.transfer_grace).await {
+            let (reason, hint) = match self.attempt(policy, &mut request, deadline + policy.transfer_grace).await {
                 Attempt::Answered(result) => return Outcome { result, repeated },
                 Attempt::NotSent(reason) => (reason, None),
                 Attempt::Failed(reason, _) if policy.only_once => {
@@ -198,33 +232,58 @@ impl Core {
         }
     }
 
-    /// Waits until the calls that were cancelled can no longer take effect. Fails if `deadline` comes first.
+    /// Waits until the mutations that were given up on cannot take effect.
+    ///
+    /// Fails with [`Error::Unavailable`] at `deadline`, or with a rejection that also applies to the publish.
     pub(crate) async fn wait_for_fence(&self, deadline: Instant) -> Result<(), Error> {
-        for mut batch in self.fence.batches() {
-            // Box the wait, so that it takes no memory in calls that never need it.
-            if Box::pin(tokio::time::timeout_at(deadline, batch.changed())).await.is_err() {
-                return Err(self.deadline_error(false, "a cancelled recall or reschedule is still in flight".into()));
-            }
+        if !self.fence.is_blocking() {
+            return Ok(());
         }
-        Ok(())
+
+        // Box the waits, so that they take no memory in calls that never need them.
+        if Box::pin(timeout_at(deadline, self.fence.wait_for_batches())).await.is_err() {
+            return Err(self.deadline_error(false, format!("{NOT_WITHDRAWN} in time").into()));
+        }
+        Box::pin(self.withdraw(deadline)).await
+    }
+
+    async fn withdraw(&self, deadline: Instant) -> Result<(), Error> {
+        // A caller that stops polling must not hold up the others, so a task withdraws. Dropping the set aborts it.
+        let core = self.clone();
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let send = |batch: v1::MutateBatchRequest| {
+                core.retry(Policy::WRITE, deadline, move || Request::new(batch.clone())).map(|outcome| outcome.result)
+            };
+            timeout_at(deadline, core.fence.withdraw(send)).await
+        });
+
+        let Some(Ok(Ok(result))) = task.join_next().await else {
+            return Err(self.deadline_error(false, format!("{NOT_WITHDRAWN} in time").into()));
+        };
+        result.map_err(|error| match error {
+            Error::Unauthenticated(_) | Error::PermissionDenied(_) | Error::NotFound(_) => error,
+            error => self.deadline_error(false, format!("{NOT_WITHDRAWN}: {error}").into()),
+        })
     }
 
     async fn attempt<O: Operation>(
         &self,
         policy: Policy,
-        mut request: Request<O>,
+        request: &mut impl FnMut() -> Request<O>,
         deadline: Instant,
     ) -> Attempt<O::Response> {
+        let connection = match self.dialer.connect().await {
+            Ok(connection) => connection,
+            Err(reason) => return Attempt::NotSent(reason),
+        };
+        let mut request = request();
         if let Some(value) = self.forwarded_for.and_then(|address| address.to_string().parse().ok()) {
             request.metadata_mut().insert(metadata::FORWARDED_FOR, value);
         }
         if let Some(queue_id) = self.queue_id {
             request.metadata_mut().insert(metadata::QUEUE_ID, queue_id.into());
         }
-        let connection = match self.dialer.connect().await {
-            Ok(connection) => connection,
-            Err(reason) => return Attempt::NotSent(reason),
-        };
         let address = connection.address.as_str();
         let max_wait = self.options.attempt_timeout + policy.server_wait;
         let started = Instant::now();
@@ -267,7 +326,7 @@ impl Core {
         tokio::select! {
             biased;
             result = attempt => Some(result),
-            _ = tokio::time::timeout_at(limit, self.connections.link.patience(max_wait)) => None,
+            _ = timeout_at(limit, self.connections.link.patience(max_wait)) => None,
         }
     }
 

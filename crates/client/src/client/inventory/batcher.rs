@@ -7,15 +7,15 @@ use std::time::Duration;
 use dwell_proto::limits::BATCHED_MUTATIONS_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::batched_mutation::Request;
+use dwell_proto::v1::batched_result;
 use dwell_proto::v1::target::By;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::client::producers::{Producers, failed_retry, rejects_sequence};
-use crate::connection::fence::PublishFence;
-use crate::connection::retry::{Core, Outcome, Policy};
+use crate::connection::fence::{PublishFence, SequenceRange, withdrawn};
+use crate::connection::retry::{Core, Outcome};
 use crate::types::error::{Error, batch_results};
 
 /// The number of requests in flight at which a batch waits and collects more calls.
@@ -72,40 +72,8 @@ impl Drop for Waiter<'_> {
         if !self.answered.is_terminated() {
             // Withdraw the call first, so that a batch that is not yet sent cannot carry it.
             self.answered.close();
-            self.fence.add(self.is_sent.clone());
+            self.fence.add_batch(self.is_sent.clone());
         }
-    }
-}
-
-/// A guard that withdraws a call of its own if it is cancelled, and makes publishes wait for that.
-pub(super) struct Withdrawal<'a> {
-    core: &'a Arc<Core>,
-    runtime: Handle,
-    producer: Option<&'a v1::ProducerSequence>,
-}
-
-impl<'a> Withdrawal<'a> {
-    pub(super) fn on_drop(core: &'a Arc<Core>, producer: &'a v1::ProducerSequence) -> Withdrawal<'a> {
-        Withdrawal { core, runtime: Handle::current(), producer: Some(producer) }
-    }
-
-    pub(super) fn disarm(mut self) {
-        self.producer.take();
-    }
-}
-
-impl Drop for Withdrawal<'_> {
-    fn drop(&mut self) {
-        let Some(producer) = self.producer else { return };
-        let batch = v1::MutateBatchRequest { mutations: vec![withdrawn(producer.clone())] };
-        let (is_sent, watcher) = watch::channel(true);
-        self.core.fence.add(watcher);
-
-        let core = self.core.clone();
-        self.runtime.spawn(async move {
-            core.call(Policy::WRITE, batch).await;
-            drop(is_sent);
-        });
     }
 }
 
@@ -194,12 +162,6 @@ impl Call {
     }
 }
 
-/// Returns the request that only uses up a sequence number.
-fn withdrawn(producer: v1::ProducerSequence) -> v1::BatchedMutation {
-    let request = v1::RecallRequest { target: None, producer: Some(producer) };
-    v1::BatchedMutation { request: Some(Request::Recall(request)) }
-}
-
 /// Returns whether a request may share a batch.
 pub(super) fn is_batchable(request: &Request) -> bool {
     let (Request::Recall(v1::RecallRequest { target, .. }) | Request::Reschedule(v1::RescheduleRequest { target, .. })) =
@@ -249,9 +211,11 @@ async fn send(core: &Core, producers: &Producers, calls: &[Call]) -> Vec<Answer>
     let request = || {
         let numbers = (producer.sequence + 1..).map(|sequence| v1::ProducerSequence { sequence, ..producer.clone() });
         let mutations = calls.iter().zip(numbers).map(|(call, number)| call.numbered(number));
-        tonic::Request::new(v1::MutateBatchRequest { mutations: mutations.collect() })
+        v1::MutateBatchRequest { mutations: mutations.collect() }
     };
-    let Outcome { result, repeated } = core.call_with(Policy::WRITE, request).await;
+    let numbers =
+        SequenceRange { producer_id: &*producer.producer_id, first: producer.sequence + 1, count: calls.len() };
+    let Outcome { result, repeated } = core.mutate(numbers, request, uses_all_numbers).await;
     let results = result.map_err(unknown_if_too_large).and_then(|response| batch_results(response, calls.len()));
     let results = results.unwrap_or_else(|error| vec![Err(error); calls.len()]);
 
@@ -267,6 +231,11 @@ async fn send(core: &Core, producers: &Producers, calls: &[Call]) -> Vec<Answer>
         result => Answer::Final(result),
     };
     results.into_iter().map(answer).collect()
+}
+
+/// Returns whether the last request of a batch has succeeded. Otherwise, some of its numbers may be unused.
+fn uses_all_numbers(response: &v1::MutateBatchResponse) -> bool {
+    matches!(response.results.last(), Some(v1::BatchedResult { outcome: Some(batched_result::Outcome::Response(_)) }))
 }
 
 /// Replaces the error for a response that exceeds the size limit, because the server has applied the batch.

@@ -9,10 +9,11 @@ use dwell_proto::v1::{self, MutationOutcome};
 use futures::{Stream, StreamExt};
 use tokio::time::Instant;
 
-use super::batcher::{Answer, Withdrawal, is_batchable};
+use super::batcher::{Answer, is_batchable};
 use super::selection::{NewTime, Selection, Target};
 use crate::client::Client;
 use crate::client::producers::{failed_retry, new_producer, rejects_sequence};
+use crate::connection::fence::SequenceRange;
 use crate::connection::retry::{Outcome, Policy};
 use crate::types::error::{Error, is_transient};
 
@@ -77,8 +78,8 @@ pub struct MutationResult {
 /// Concurrent recalls and reschedules by message ID share requests, so make many calls at once for throughput. Each call
 /// still has its own result.
 ///
-/// If a call by handle or ID is dropped, the client withdraws it in the background. It may take effect until then, so
-/// the client's later publishes wait for the withdrawal.
+/// If a call by handle or ID is dropped or has an unknown outcome, it may still take effect. The client withdraws it
+/// before its next publish or mutation, so that it cannot undo those.
 impl Client {
     /// Recalls messages, so that they are not delivered afterward.
     ///
@@ -166,9 +167,9 @@ impl Client {
         let mut producer = self.producers.take(Instant::now());
         loop {
             producer.sequence += 1;
-            let withdrawal = Withdrawal::on_drop(&self.core, &producer);
-            let Outcome { result, repeated } = self.core.call(Policy::WRITE, request(Some(producer.clone()))).await;
-            withdrawal.disarm();
+            let numbers = SequenceRange { producer_id: &*producer.producer_id, first: producer.sequence, count: 1 };
+            let numbered = || request(Some(producer.clone()));
+            let Outcome { result, repeated } = self.core.mutate(numbers, numbered, |_| true).await;
 
             match result {
                 Ok(response) => {
