@@ -83,7 +83,7 @@ class Transaction:
         cluster = self._session.cluster
         deadline = time.monotonic() + cluster.timeout_s
         if self._messages:
-            await cluster.fence.wait(deadline)
+            await self._session.fence.wait(deadline)
 
         async def call(producer: messages_pb2.ProducerSequence) -> messages_pb2.TransactResponse:
             request = messages_pb2.TransactRequest(acks=acks, messages=self._messages, producer=producer)

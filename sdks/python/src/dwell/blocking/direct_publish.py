@@ -19,7 +19,8 @@ from dwell.wire.session import Session
 def publish(session: Session, message: PublishMessage) -> PublishResult:
     """Publishes from the calling thread if no other publish is in flight. Otherwise, uses the batching `Publisher`."""
     # Only the event loop knows whether a recall has been cancelled, in which case the publish must wait for it.
-    is_idle = session.publisher.is_idle and session.mutator.is_idle
+    # A mutation enters the fence before the mutator becomes idle, so read the fence last.
+    is_idle = session.publisher.is_idle and session.mutator.is_idle and not session.fence.is_blocking
     connection = session.cluster.connections.get_nowait() if is_idle and not LOOP.is_current_thread else None
     if connection and connection.prepare_blocking() and session.direct_publish_lock.acquire(blocking=False):
         try:

@@ -18,7 +18,6 @@ from dwell.v1.methods import ACK, EXPIRE_NOW, EXTEND, MUTATE_BATCH, NACK, PUBLIS
 from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
 from dwell.wire.failures import Failure, deadline_error, describe, failed_retry
-from dwell.wire.fence import PublishFence
 from dwell.wire.method import Method
 from dwell.wire.pool import ConnectionPool
 from dwell.wire.status import from_status
@@ -109,7 +108,6 @@ class Cluster:
         self.timeout_s = options.timeout_s
         self.directory = NodeDirectory(options.servers, options.follow_leader, options.accepts)
         self.connections = ConnectionPool(options, self.directory)
-        self.fence = PublishFence()
         self._warned_at = -_WARN_INTERVAL_S
 
     @property
@@ -130,11 +128,13 @@ class Cluster:
         extra_timeout_s: float = 0.0,
         deadline: float | None = None,
         first: tuple[Connection, grpc.RpcError] | None = None,
+        on_uncertain: Callable[[], None] = lambda: None,
     ) -> CallResult[Response]:
         """Retries a call until it gets a response or reaches its deadline.
 
         `extra_timeout_s` allows additional time for long polling. `deadline` is a `time.monotonic` value. If the caller
-        has already made a failed attempt, `first` holds that attempt's connection and error.
+        has already made a failed attempt, `first` holds that attempt's connection and error. `on_uncertain` is called
+        when an attempt fails or is cancelled, but may take effect.
 
         Raises the error that the server returned, if any. Otherwise, raises `Unavailable` if the call had no effect, or
         `OutcomeUnknown` if it may have taken effect.
@@ -149,7 +149,13 @@ class Cluster:
                     tried, first = first, None
                     raise self.failed(*tried, wait_for_capacity=idempotency is not Idempotency.IDEMPOTENT_CREATE)
                 attempt_s = attempt_timeout_s(method, request, left_s)
-                return CallResult(await self._attempt(method, request, idempotency, attempt_s), repeated)
+                connection = await self.connections.get()
+                try:
+                    response = await self._attempt(method, request, idempotency, attempt_s, connection)
+                except asyncio.CancelledError:
+                    on_uncertain()
+                    raise
+                return CallResult(response, repeated)
             except Unavailable:
                 if repeated:
                     raise OutcomeUnknown("the client was closed before the response arrived") from None
@@ -168,6 +174,8 @@ class Cluster:
                 # A batch of mutations can reach a resource limit after some of them have been applied.
                 is_partial = failure.exhausted is not None and method.path == MUTATE_BATCH.path
                 repeated = repeated or is_partial or (failure.sent and idempotency is not Idempotency.READ_ONLY)
+                if repeated:
+                    on_uncertain()
                 pause_s, now = backoff.next_s(failure.hint_s), time.monotonic()
                 if now + pause_s >= deadline:
                     raise deadline_error(failure, repeated, now - started) from None
@@ -177,9 +185,13 @@ class Cluster:
             await asyncio.sleep(pause_s)
 
     async def _attempt[Request: Message, Response: Message](
-        self, method: Method[Request, Response], request: Request, idempotency: Idempotency, timeout_s: float
+        self,
+        method: Method[Request, Response],
+        request: Request,
+        idempotency: Idempotency,
+        timeout_s: float,
+        connection: Connection,
     ) -> Response:
-        connection = await self.connections.get()
         call = connection.call(method, request, timeout_s)
         try:
             with self.connections.using(connection):

@@ -1,22 +1,22 @@
 """Batching of concurrent recalls and reschedules by message ID."""
 
 import asyncio
-from collections.abc import Coroutine
-from contextlib import suppress
+import time
 from dataclasses import dataclass
 from typing import Any
 
+from google.protobuf.message import Message
+
 from dwell.errors import DwellError
-from dwell.v1 import inventory_pb2, messages_pb2
+from dwell.v1 import inventory_pb2
 from dwell.v1.methods import MUTATE_BATCH, RECALL, RESCHEDULE
 from dwell.wire.cluster import CallResult, Cluster, Idempotency
 from dwell.wire.failures import failed_retry
+from dwell.wire.fence import BATCH_CALLS_MAX, PublishFence, SequenceRange
 from dwell.wire.method import Method
 from dwell.wire.producers import ProducerPool
 from dwell.wire.status import from_failure
 
-_BATCH_CALLS_MAX = 256
-"""The API's limit on requests per batch."""
 _TARGET_BYTES_MAX = 400
 """The maximum size of a batched call's target and calendar. It keeps a full batch within the API's size limit."""
 _IN_FLIGHT_MAX = 4
@@ -45,9 +45,10 @@ class _Call:
 class Mutator:
     """The sender of mutations. A call is sent at once if no other is in flight, and otherwise joins a batch."""
 
-    def __init__(self, cluster: Cluster, producers: ProducerPool) -> None:
+    def __init__(self, cluster: Cluster, producers: ProducerPool, fence: PublishFence) -> None:
         self._cluster = cluster
         self._producers = producers
+        self._fence = fence
         self._in_flight = 0
         self._waiting: list[_Call] = []
         self._timer: asyncio.TimerHandle | None = None
@@ -77,7 +78,7 @@ class Mutator:
             # Withdraw the request, or a retry of its batch could change a message that the caller publishes next.
             call.request.ClearField("target")
             if call.batch:
-                self._cluster.fence.add(call.batch)
+                self._fence.add_batch(call.batch)
             raise
 
     def _wait_s(self) -> float:
@@ -93,30 +94,27 @@ class Mutator:
         try:
             with self._producers.next() as producer:
                 request.producer.CopyFrom(producer)
-                return (await self._cluster.call(method, request, Idempotency.IDEMPOTENT)).response
-        except asyncio.CancelledError:
-            if not self._cluster.closed:
-                self._in_flight += 1
-                self._cluster.fence.add(self._start(self._withdraw(request.producer)))
-            raise
+                numbers = SequenceRange(producer.producer_id, producer.sequence, 1)
+                return (await self._send(method, request, numbers)).response
         finally:
             self._finish_request()
 
-    async def _withdraw(self, producer: messages_pb2.ProducerSequence) -> None:
-        """Uses up the sequence number of a cancelled call."""
-        batch = inventory_pb2.MutateBatchRequest()
-        batch.mutations.add(recall=inventory_pb2.RecallRequest(producer=producer))
+    async def _send[Response: Message](
+        self, method: Method[Any, Response], request: Any, numbers: SequenceRange
+    ) -> CallResult[Response]:
+        """Makes a call, and adds its numbers to the fence if it fails after an attempt that may still take effect."""
+        deadline = time.monotonic() + self._cluster.timeout_s
+        await self._fence.withdraw(deadline)
+
+        uncertain = asyncio.Event()
         try:
-            with suppress(DwellError):
-                await self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT)
-        finally:
-            self._finish_request()
-
-    def _start(self, sending: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = asyncio.create_task(sending)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+            return await self._cluster.call(
+                method, request, Idempotency.IDEMPOTENT, deadline=deadline, on_uncertain=uncertain.set
+            )
+        except BaseException:
+            if uncertain.is_set():
+                self._fence.add_unsettled(numbers)
+            raise
 
     def _finish_request(self) -> None:
         self._in_flight -= 1
@@ -128,12 +126,14 @@ class Mutator:
             self._timer.cancel()
             self._timer = None
         calls = [call for call in self._waiting if not call.response.done()]
-        starts = range(0, len(calls), _BATCH_CALLS_MAX)
+        starts = range(0, len(calls), BATCH_CALLS_MAX)
         self._in_flight += len(starts)
         self._waiting.clear()
 
         for start in starts:
-            self._start(self._answer(calls[start : start + _BATCH_CALLS_MAX]))
+            task = asyncio.create_task(self._answer(calls[start : start + BATCH_CALLS_MAX]))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
 
     async def _answer(self, calls: list[_Call]) -> None:
         try:
@@ -158,6 +158,7 @@ class Mutator:
 
     async def _send_batch(self, calls: list[_Call]) -> CallResult[inventory_pb2.MutateBatchResponse]:
         with self._producers.next() as producer:
+            numbers = SequenceRange(producer.producer_id, producer.sequence, len(calls))
             batch = inventory_pb2.MutateBatchRequest()
             for sequence, call in enumerate(calls, producer.sequence):
                 producer.sequence = sequence
@@ -165,10 +166,12 @@ class Mutator:
                 call.request = getattr(batch.mutations.add(**{call.field: call.request}), call.field)
                 call.batch = asyncio.current_task()
 
-            sent = await self._cluster.call(MUTATE_BATCH, batch, Idempotency.IDEMPOTENT)
+            sent = await self._send(MUTATE_BATCH, batch, numbers)
             # Unless the last request has succeeded, some numbers may be unused.
             if not sent.response.results[-1].HasField("response"):
                 producer.sequence = 0
+                if sent.repeated:
+                    self._fence.add_unsettled(numbers)
             return sent
 
 

@@ -18,6 +18,7 @@ from dwell.tracing import trace
 from dwell.v1 import messages_pb2
 from dwell.v1.methods import PUBLISH
 from dwell.wire.cluster import Cluster, Idempotency
+from dwell.wire.fence import PublishFence
 from dwell.wire.producers import ProducerPool
 
 _BATCH_MESSAGES_MAX = 1000
@@ -50,9 +51,10 @@ class Publisher:
     their messages are stored.
     """
 
-    def __init__(self, cluster: Cluster, producers: ProducerPool) -> None:
+    def __init__(self, cluster: Cluster, producers: ProducerPool, fence: PublishFence) -> None:
         self._cluster = cluster
         self._producers = producers
+        self._fence = fence
         self._lanes: dict[tuple[str, str], deque[_PendingMessage]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._batch_limits: dict[str, tuple[int, float]] = {}
@@ -111,8 +113,8 @@ class Publisher:
     async def _pass_fence(self, batch: list[_PendingMessage]) -> list[_PendingMessage]:
         """Waits for the fence, and returns the messages that are still to be sent."""
         try:
-            await self._cluster.fence.wait(batch[-1].deadline)
-        except Unavailable as error:
+            await self._fence.wait(batch[-1].deadline)
+        except DwellError as error:
             for waiting in batch:
                 if not waiting.stored.done():
                     waiting.stored.set_exception(error)

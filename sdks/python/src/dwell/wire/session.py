@@ -7,6 +7,7 @@ import weakref
 from dwell.forks import after_fork, leak
 from dwell.options import Options
 from dwell.wire.cluster import Cluster
+from dwell.wire.fence import PublishFence
 from dwell.wire.mutator import Mutator
 from dwell.wire.producers import ProducerPool
 from dwell.wire.publisher import Publisher
@@ -36,8 +37,9 @@ class Session:
         self.direct_publish_lock = threading.Lock()
         """The lock that guards `direct_producers`. A thread holds it while publishing outside the event loop."""
         self.direct_producers = ProducerPool()
-        self.publisher = Publisher(self.cluster, self.producers)
-        self.mutator = Mutator(self.cluster, self.producers)
+        self.fence = PublishFence(self.cluster)
+        self.publisher = Publisher(self.cluster, self.producers, self.fence)
+        self.mutator = Mutator(self.cluster, self.producers, self.fence)
         self.replies = ReplyQueue(self.cluster, self.publisher)
         self._settling: set[asyncio.Future[None]] = set()
         self._subscriptions: set[Subscription] = set()
