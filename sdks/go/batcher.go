@@ -146,7 +146,7 @@ func (c *Client) store(ctx context.Context, messages []*outgoing) {
 	conn := c.caller(idempotent)
 	conn.deadline = messages[len(messages)-1].deadline
 	response, err := sequenced(c, func(producer *pb.ProducerSequence) (*pb.PublishResponse, error) {
-		if err := c.mutations.waitForFence(ctx, conn.deadline); err != nil {
+		if err := c.fence.wait(ctx, conn.deadline); err != nil {
 			return nil, err
 		}
 		request.Producer = producer

@@ -19,6 +19,7 @@ type Client struct {
 	receives sync.WaitGroup // cancelled Receive calls that may still have to requeue a message
 
 	mutations mutationBatcher
+	fence     *publishFence
 
 	repliesLock chan struct{} // guards replies; unlike with a mutex, a waiter can give up
 	replies     *replyQueue
@@ -39,8 +40,9 @@ func Connect(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	p := newPool(o)
 	return &Client{
-		pool: newPool(o), consumers: map[*Consumer]struct{}{}, lanes: map[destination][]*outgoing{},
+		pool: p, fence: newPublishFence(p), consumers: map[*Consumer]struct{}{}, lanes: map[destination][]*outgoing{},
 		repliesLock: make(chan struct{}, 1),
 	}, nil
 }

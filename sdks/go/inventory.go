@@ -115,8 +115,8 @@ func (q *Queue) Reschedule(ctx context.Context, target Target, due DueTime, opts
 // Expire expires messages now, which dead-letters or drops them. Only [OutcomeDone] is a success.
 func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOption) (Mutation, error) {
 	return q.mutate(target, opts, func(t *pb.Target) (*pb.MutationResponse, error) {
-		return q.client.sequencedMutation(ctx, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-			return pb.NewInventoryClient(q.client.caller(idempotent)).ExpireNow(ctx, &pb.ExpireNowRequest{Target: t, Producer: p})
+		return q.client.sequencedMutation(ctx, func(inventory pb.InventoryClient, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+			return inventory.ExpireNow(ctx, &pb.ExpireNowRequest{Target: t, Producer: p})
 		})
 	})
 }
@@ -129,8 +129,8 @@ func (q *Queue) Expire(ctx context.Context, target Target, opts ...MutationOptio
 // [ErrFailedPrecondition] if the job's queue is full, and [ErrNotFound] if that queue no longer exists.
 func (q *Queue) Retry(ctx context.Context, target Target) (Mutation, error) {
 	return q.mutate(target, nil, func(t *pb.Target) (*pb.MutationResponse, error) {
-		return q.client.sequencedMutation(ctx, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-			return pb.NewInventoryClient(q.client.caller(idempotent)).Retry(ctx, &pb.RetryRequest{Target: t, Producer: p})
+		return q.client.sequencedMutation(ctx, func(inventory pb.InventoryClient, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+			return inventory.Retry(ctx, &pb.RetryRequest{Target: t, Producer: p})
 		})
 	})
 }

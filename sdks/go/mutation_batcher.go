@@ -2,8 +2,6 @@ package dwell
 
 import (
 	"context"
-	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,7 +14,6 @@ import (
 )
 
 const (
-	batchedMutationsMax = 256
 	// batchedTargetBytesMax keeps a full batch within the API's size limit.
 	batchedTargetBytesMax = 400
 	// mutationsInFlightMax is the number of requests in flight at which calls wait and form a larger batch.
@@ -35,10 +32,6 @@ type mutationBatcher struct {
 	batches  int // the requests in flight that flushMutations has started
 	waiting  []*batchedCall
 	timer    *time.Timer // flushes waiting
-
-	// fence holds the unanswered batches that carry a withdrawn call. An attempt that has failed can still reach the
-	// log, and only the answer to a batch shows that its sequence numbers are used up.
-	fence map[chan struct{}]struct{}
 }
 
 // batchedCall is a recall or reschedule that shares a request.
@@ -84,7 +77,7 @@ func (c *Client) recallOrReschedule(ctx context.Context, target *pb.Target, due 
 	case <-call.done:
 		return call.response, call.err
 	case <-ctx.Done():
-		return nil, b.withdraw(call).because(contextError(ctx))
+		return nil, b.withdraw(call, c.fence).because(contextError(ctx))
 	}
 }
 
@@ -97,8 +90,7 @@ func isBatchable(target *pb.Target, calendar *pb.CalendarTiming) bool {
 }
 
 func (c *Client) mutateAlone(ctx context.Context, target *pb.Target, due *pb.NewTime) (*pb.MutationResponse, error) {
-	inventory := pb.NewInventoryClient(c.caller(idempotent))
-	return c.sequencedMutation(ctx, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
+	return c.sequencedMutation(ctx, func(inventory pb.InventoryClient, p *pb.ProducerSequence) (*pb.MutationResponse, error) {
 		if due == nil {
 			return inventory.Recall(ctx, &pb.RecallRequest{Target: target, Producer: p})
 		}
@@ -106,36 +98,36 @@ func (c *Client) mutateAlone(ctx context.Context, target *pb.Target, due *pb.New
 	})
 }
 
-// sequencedMutation makes a call of its own with a sequence number, and withdraws it if ctx ends before the answer.
-func (c *Client) sequencedMutation(ctx context.Context, call func(*pb.ProducerSequence) (*pb.MutationResponse, error)) (*pb.MutationResponse, error) {
+// numberedCall makes a mutation's call with the given sequence number.
+type numberedCall func(pb.InventoryClient, *pb.ProducerSequence) (*pb.MutationResponse, error)
+
+// sequencedMutation makes a call of its own with a sequence number. It adds that number to the fence if the call fails
+// after an attempt that may still take effect.
+func (c *Client) sequencedMutation(ctx context.Context, call numberedCall) (*pb.MutationResponse, error) {
+	conn := c.mutationCaller()
+	if err := c.fence.withdraw(ctx, conn.deadline); err != nil {
+		return nil, err
+	}
 	return sequenced(c, func(p *pb.ProducerSequence) (*pb.MutationResponse, error) {
-		response, err := call(p)
-		if ctx.Err() != nil && errors.Is(err, ErrOutcomeUnknown) {
-			c.withdrawNumber(p)
+		response, err := call(pb.NewInventoryClient(conn), p)
+		if err != nil && *conn.repeated {
+			c.fence.addUnsettled(sequenceRange{p.ProducerId, p.Sequence, 1})
 		}
 		return response, err
 	})
 }
 
-// withdrawNumber uses up the sequence number of a cancelled call in the background, and makes publishes wait for that.
-func (c *Client) withdrawNumber(number *pb.ProducerSequence) {
-	ended := make(chan struct{})
-	c.mutations.mu.Lock()
-	c.mutations.addToFence(ended)
-	c.mutations.mu.Unlock()
-
-	call := batchedCall{withdrawn: true}
-	batch := &pb.MutateBatchRequest{Mutations: []*pb.BatchedMutation{call.numbered(number)}}
-	go func() {
-		defer c.mutations.endBatch(ended)
-		// The caller already knows that the outcome is unknown.
-		_, _ = pb.NewInventoryClient(c.caller(idempotent)).MutateBatch(context.Background(), batch)
-	}()
+// mutationCaller returns a caller for one request. Its timeout starts now, and it records uncertain attempts.
+func (c *Client) mutationCaller() caller {
+	conn := c.caller(idempotent)
+	conn.deadline = time.Now().Add(c.pool.timeout)
+	conn.repeated = new(bool)
+	return conn
 }
 
 // withdraw removes a call from later attempts, which could change a message that its caller has published since. For
 // the same reason, it makes publishes wait for the call's batch. It returns the call's error.
-func (b *mutationBatcher) withdraw(call *batchedCall) *Error {
+func (b *mutationBatcher) withdraw(call *batchedCall, fence *publishFence) *Error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	call.withdrawn = true
@@ -143,41 +135,8 @@ func (b *mutationBatcher) withdraw(call *batchedCall) *Error {
 		return newError(ErrUnavailable, "the call was cancelled before it was sent")
 	}
 
-	select {
-	case <-call.batchEnded:
-	default:
-		b.addToFence(call.batchEnded)
-	}
+	fence.addBatch(call.batchEnded)
 	return newError(ErrOutcomeUnknown, "the call was cancelled in flight, and may have taken effect")
-}
-
-// addToFence makes later publishes wait until ended is passed to endBatch. The caller must hold mu.
-func (b *mutationBatcher) addToFence(ended chan struct{}) {
-	if b.fence == nil {
-		b.fence = map[chan struct{}]struct{}{}
-	}
-	b.fence[ended] = struct{}{}
-}
-
-// waitForFence waits until the batches that now carry a withdrawn call have ended.
-func (b *mutationBatcher) waitForFence(ctx context.Context, deadline time.Time) error {
-	b.mu.Lock()
-	batches := slices.Collect(maps.Keys(b.fence))
-	b.mu.Unlock()
-	if len(batches) == 0 {
-		return nil
-	}
-
-	bound, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	for _, ended := range batches {
-		select {
-		case <-ended:
-		case <-bound.Done():
-			return newError(ErrUnavailable, "a cancelled recall or reschedule is still in flight").because(contextError(ctx))
-		}
-	}
-	return nil
 }
 
 func (c *Client) finishMutationRequest() {
@@ -208,8 +167,7 @@ func (c *Client) flushMutations() {
 }
 
 func (c *Client) answerMutations(calls []*batchedCall) {
-	caller := c.caller(idempotent)
-	caller.repeated = new(bool)
+	caller := c.mutationCaller()
 	results, err := c.sendMutations(caller, calls)
 
 	c.mutations.mu.Lock()
@@ -235,9 +193,12 @@ func (c *Client) answerMutations(calls []*batchedCall) {
 // sendMutations sends the calls with consecutive sequence numbers of one producer.
 func (c *Client) sendMutations(caller caller, calls []*batchedCall) ([]*pb.BatchedResult, error) {
 	const method = pb.Inventory_MutateBatch_FullMethodName
+	if err := c.fence.withdraw(context.Background(), caller.deadline); err != nil {
+		return nil, err
+	}
 	p := c.takeProducer()
 	ended := make(chan struct{})
-	defer c.mutations.endBatch(ended)
+	defer c.fence.endBatch(ended)
 
 	response := new(pb.MutateBatchResponse)
 	err := caller.retry(context.Background(), method, nil, func(ctx context.Context, conn *conn, opts []grpc.CallOption) error {
@@ -248,6 +209,8 @@ func (c *Client) sendMutations(caller caller, calls []*batchedCall) ([]*pb.Batch
 	if err == nil && len(response.Results) == len(calls) && response.Results[len(calls)-1].GetResponse() != nil {
 		p.sequence += uint64(len(calls))
 		c.releaseProducer(p)
+	} else if *caller.repeated {
+		c.fence.addUnsettled(sequenceRange{p.id, p.sequence + 1, uint64(len(calls))})
 	}
 	return response.Results, err
 }
@@ -262,13 +225,6 @@ func (b *mutationBatcher) attempt(calls []*batchedCall, p producer, ended chan s
 		mutations[i] = call.numbered(&pb.ProducerSequence{ProducerId: p.id, Sequence: p.sequence + uint64(i) + 1})
 	}
 	return &pb.MutateBatchRequest{Mutations: mutations}
-}
-
-func (b *mutationBatcher) endBatch(ended chan struct{}) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.fence, ended)
-	close(ended)
 }
 
 func (call *batchedCall) numbered(number *pb.ProducerSequence) *pb.BatchedMutation {

@@ -17,15 +17,16 @@ import (
 
 func TestAWithdrawnCallKeepsItsNumberButHasNoTarget(t *testing.T) {
 	var b mutationBatcher
+	fence := newPublishFence(nil)
 	target := &pb.Target{Queue: "q"}
 	calls := []*batchedCall{{target: target}, {target: target}, {target: target}}
 	p := producer{id: "p", sequence: 7}
 
-	if err := b.withdraw(calls[0]); !errors.Is(err, ErrUnavailable) {
+	if err := b.withdraw(calls[0], fence); !errors.Is(err, ErrUnavailable) {
 		t.Errorf("a call that was never sent returned %v", err)
 	}
 	b.attempt(calls, p, make(chan struct{}))
-	if err := b.withdraw(calls[1]); !errors.Is(err, ErrOutcomeUnknown) {
+	if err := b.withdraw(calls[1], fence); !errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("a call that was sent returned %v", err)
 	}
 	for i, mutation := range b.attempt(calls, p, make(chan struct{})).Mutations {
@@ -37,7 +38,7 @@ func TestAWithdrawnCallKeepsItsNumberButHasNoTarget(t *testing.T) {
 }
 
 // connectToFake returns a client that batches every recall. Its server passes recalls and batches to onMutation, and
-// answers other calls with an empty message.
+// answers as to a withdrawal if that returns nil. It answers other calls with an empty message.
 func connectToFake(t *testing.T, onMutation func() error) *Client {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -46,7 +47,11 @@ func connectToFake(t *testing.T, onMutation func() error) *Client {
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		switch method, _ := grpc.MethodFromServerStream(stream); method {
 		case pb.Inventory_MutateBatch_FullMethodName, pb.Inventory_Recall_FullMethodName:
-			return onMutation()
+			if err := onMutation(); err != nil {
+				return err
+			}
+			skipped := &pb.BatchedResult_Refused{Refused: &pb.Failure{Reason: pb.ErrorReason_ERROR_REASON_INVALID_FIELD}}
+			return stream.SendMsg(&pb.MutateBatchResponse{Results: []*pb.BatchedResult{{Outcome: skipped}}})
 		}
 		return stream.SendMsg(new(pb.TransactResponse))
 	}))
@@ -75,7 +80,7 @@ func testPublishesAfterCancellation(t *testing.T, inFlight int) {
 	client := connectToFake(t, func() error {
 		if retried.Swap(true) {
 			<-released
-			return status.Error(codes.InvalidArgument, "refused")
+			return nil
 		}
 		cancelRecall()
 		<-returned
@@ -122,5 +127,16 @@ func TestTheOutcomeIsUnknownIfABatchReachesAResourceLimit(t *testing.T) {
 	})
 	if _, err := client.Queue("q").Recall(t.Context(), ID("a")); !errors.Is(err, ErrOutcomeUnknown) {
 		t.Errorf("the recall returned %v", err)
+	}
+}
+
+func TestAMutationIsNotSentUntilAnEarlierOneIsWithdrawn(t *testing.T) {
+	client := connectToFake(t, func() error { return status.Error(codes.FailedPrecondition, "refused") })
+	client.fence.addUnsettled(sequenceRange{"p", 1, 1})
+	if _, err := client.Queue("q").Recall(t.Context(), ID("a")); !errors.Is(err, ErrUnavailable) {
+		t.Errorf("the batched call returned %v", err)
+	}
+	if _, err := client.Queue("q").Expire(t.Context(), ID("a")); !errors.Is(err, ErrUnavailable) {
+		t.Errorf("the call of its own returned %v", err)
 	}
 }

@@ -42,7 +42,7 @@ func (c *Client) Transact(ctx context.Context, t Transaction) ([]Published, erro
 	conn.deadline = time.Now().Add(c.pool.timeout)
 	response, err := sequenced(c, func(producer *pb.ProducerSequence) (*pb.TransactResponse, error) {
 		if len(t.Messages) > 0 {
-			if err := c.mutations.waitForFence(ctx, conn.deadline); err != nil {
+			if err := c.fence.wait(ctx, conn.deadline); err != nil {
 				return nil, err
 			}
 		}
