@@ -5,12 +5,14 @@ import { Subscription, type SubscriptionOptions } from "./consume/subscription.j
 import { Mutator } from "./mutator.js";
 import { Producers } from "./publish/producers.js";
 import { Publisher } from "./publish/publisher.js";
+import { PublishFence } from "./transport/fence.js";
 import { Transport } from "./transport/transport.js";
 
 /** The state that a client shares with its queue, exchange and schedule handles. */
 export class Context {
   readonly transport: Transport;
   readonly producers = new Producers();
+  readonly fence: PublishFence;
   readonly publisher: Publisher;
   readonly mutator: Mutator;
   readonly replies: Replies;
@@ -20,8 +22,9 @@ export class Context {
 
   constructor(config: Config) {
     this.transport = new Transport(config);
-    this.publisher = new Publisher(this.transport, this.producers);
-    this.mutator = new Mutator(this.transport, this.producers);
+    this.fence = new PublishFence(this.transport);
+    this.publisher = new Publisher(this.transport, this.producers, this.fence);
+    this.mutator = new Mutator(this.transport, this.producers, this.fence);
     this.replies = new Replies(this.transport, (queue, options) => this.subscribe(queue, options));
   }
 

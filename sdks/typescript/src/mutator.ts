@@ -6,6 +6,7 @@ import {
   type BatchedMutation,
   type BatchedResult,
   InventoryService,
+  type MutateBatchResponse,
   type MutationResponse,
   type NewTime,
   type Target,
@@ -13,11 +14,11 @@ import {
 import type { ProducerSequence } from "./generated/dwell/v1/messages.js";
 import type { Producers } from "./publish/producers.js";
 import type { UnaryMethod } from "./transport/connection.js";
+import { BATCH_CALLS_MAX, type PublishFence, withdrawn } from "./transport/fence.js";
 import { fromFailure } from "./transport/refusal.js";
 import { rejection } from "./transport/status.js";
 import { afterUncertainAttempt, hidesEarlierAttempt, type Transport } from "./transport/transport.js";
 
-const BATCH_CALLS_MAX = 256;
 /** The maximum size of a batched call's names and message ID. It keeps a full batch within the API's size limit. */
 const NAMES_BYTES_MAX = 400;
 /** The number of requests in flight at which calls wait and form a larger batch. */
@@ -52,6 +53,7 @@ export class Mutator {
   constructor(
     private readonly transport: Transport,
     private readonly producers: Producers,
+    private readonly fence: PublishFence,
   ) {}
 
   recall(target: Target, signal?: AbortSignal): Promise<MutationResponse> {
@@ -70,24 +72,23 @@ export class Mutator {
     request: NoInfer<Request>,
     signal?: AbortSignal,
   ): Promise<MutationResponse> {
+    let maybeApplied = false;
+    const deadline = performance.now() + this.transport.config.timeoutMs;
+    const onUncertain = () => {
+      maybeApplied = true;
+    };
     const send = async (producer: ProducerSequence) => {
+      if (this.fence.hasUnsettled) await this.fence.withdraw(deadline, signal);
       try {
-        return await this.transport.invoke(method, { ...request, producer }, "idempotent", { signal });
+        const options = { signal, deadline, onUncertain };
+        return await this.transport.invoke(method, { ...request, producer }, "idempotent", options);
       } catch (error) {
-        if (signal?.aborted && error instanceof OutcomeUnknown) this.transport.fence.add(this.#withdraw(producer));
+        const { producerId, sequence } = producer;
+        if (maybeApplied) this.fence.addUnsettled({ producerId, first: sequence, count: 1 });
         throw error;
       }
     };
     return this.#counted(this.producers.use(send));
-  }
-
-  /** Uses up the sequence number of an aborted call. */
-  async #withdraw(producer: ProducerSequence): Promise<void> {
-    try {
-      await this.transport.invoke(InventoryService.mutateBatch, { mutations: [withdrawn(producer)] }, "idempotent");
-    } catch {
-      // The caller already knows that the outcome is unknown.
-    }
   }
 
   #joinsBatch({ queue, messageId, forgetHistory }: Target, time?: NewTime): boolean {
@@ -115,7 +116,7 @@ export class Mutator {
       const cause = signal?.reason;
       call.reject(call.state === "sent" ? afterUncertainAttempt(cause) : cause);
       call.state = "aborted";
-      if (call.batchEnded) this.transport.fence.add(call.batchEnded);
+      if (call.batchEnded) this.fence.addBatch(call.batchEnded);
     };
     return response.finally(onAbort(signal, abort));
   }
@@ -141,6 +142,7 @@ export class Mutator {
     let maybeApplied = false;
     const { promise: ended, resolve: end } = Promise.withResolvers<void>();
     const options = {
+      deadline: performance.now() + this.transport.config.timeoutMs,
       appliesInParts: true,
       onUncertain: () => {
         maybeApplied = true;
@@ -148,20 +150,29 @@ export class Mutator {
       // An attempt that may still take effect needs a retry, which withdraws the aborted calls.
       isAbandoned: () => !maybeApplied && calls.every((call) => call.state === "aborted"),
     };
-    const send = (producer: ProducerSequence) => {
+    const send = async (producer: ProducerSequence) => {
+      if (this.fence.hasUnsettled) await this.fence.withdraw(options.deadline);
       const first = producer.sequence;
       producer.sequence += BigInt(calls.length - 1);
       const request = () => {
         const numbered = (index: number) => ({ ...producer, sequence: first + BigInt(index) });
         return { mutations: calls.map((call, index) => attempt(call, numbered(index), ended)) };
       };
-      return this.transport.invokeWith(InventoryService.mutateBatch, request, "idempotent", options);
+
+      let response: MutateBatchResponse | undefined;
+      try {
+        response = await this.transport.invokeWith(InventoryService.mutateBatch, request, "idempotent", options);
+        return response;
+      } finally {
+        if (maybeApplied && !usesAllNumbers(response)) {
+          this.fence.addUnsettled({ producerId: producer.producerId, first, count: calls.length });
+        }
+      }
     };
 
     this.#batches++;
     try {
-      // Unless the last request has succeeded, some numbers may be unused.
-      const { results } = await this.#counted(this.producers.use(send, ({ results }) => !!results.at(-1)?.response));
+      const { results } = await this.#counted(this.producers.use(send, usesAllNumbers));
       for (const [index, call] of calls.entries()) settle(call, results[index], maybeApplied);
     } catch (error) {
       for (const call of calls) call.reject(error);
@@ -182,9 +193,9 @@ function attempt(call: Call, producer: ProducerSequence, ended: Promise<void>): 
   return time ? { reschedule: { target, time, producer } } : { recall: { target, producer } };
 }
 
-/** Returns the request that only uses up a sequence number. */
-function withdrawn(producer: ProducerSequence): BatchedMutation {
-  return { recall: { target: undefined, producer } };
+/** Returns whether the last request of a batch has succeeded. Otherwise, some of its numbers may be unused. */
+function usesAllNumbers(response: MutateBatchResponse | undefined): boolean {
+  return response?.results.at(-1)?.response !== undefined;
 }
 
 function settle(call: Call, result: BatchedResult | undefined, maybeApplied: boolean): void {

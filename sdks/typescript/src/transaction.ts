@@ -52,11 +52,11 @@ export class Transaction {
   }
 
   async #commit(signal?: AbortSignal): Promise<Published[]> {
-    const { producers, transport } = this.#context;
+    const { fence, producers, transport } = this.#context;
     const acks = Array.from(this.#acks, ([queue, leases]) => ({ queue, leases: [...leases] }));
     const request = { acks, messages: this.#messages };
     const deadline = performance.now() + transport.config.timeoutMs;
-    if (transport.fence.isBlocking && this.#messages.length > 0) await transport.fence.wait(deadline, signal);
+    if (fence.isBlocking && this.#messages.length > 0) await fence.wait(deadline, signal);
     const { results } = await producers.use((producer) =>
       transport.invoke(MessagesService.transact, { ...request, producer }, "idempotent", { signal, deadline }),
     );

@@ -7,8 +7,16 @@ import { type AddressInfo, createConnection, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
-import { type Client, type ConnectOptions, connect, Unauthenticated } from "dwell-client";
-import { AddUserRequest, UsersService } from "dwell-client/api";
+import {
+  type Client,
+  type ConnectOptions,
+  connect,
+  OutcomeUnknown,
+  PermissionDenied,
+  Unauthenticated,
+} from "dwell-client";
+import { AddUserRequest, SetPermissionRequest, UsersService } from "dwell-client/api";
+import { delayAttempt } from "./support.js";
 
 const directory = mkdtempSync(join(tmpdir(), "dwell-test-"));
 const path = (name: string) => join(directory, name);
@@ -117,4 +125,23 @@ test("an inline token identifies the user", async (t) => {
   await assert.rejects(expired.queue("jobs").describe(), Unauthenticated);
   // A token that was read from a file often ends with a newline.
   await assertWorker(login(t, { token: `${issueToken(3600)}\n` }));
+});
+
+test("a recall whose retry was denied does not remove a publish after the permission returns", async (t) => {
+  const admin = login(t, { user: "admin", password: "admin-password" });
+  await admin.queue("orders").declare();
+  const credentials = { user: "shop", password: "shop-password" };
+  await admin.call(UsersService.addUser, AddUserRequest.create({ ...credentials, permission: { view: ".*" } }));
+  const queue = login(t, credentials).queue("orders");
+
+  const arrive = delayAttempt(t, "Recall");
+  await assert.rejects(queue.recall("a"), OutcomeUnknown);
+  // This user may not withdraw the recall either.
+  await assert.rejects(queue.publish(null), PermissionDenied);
+
+  const permission = { write: ".*", recall: ".*" };
+  await admin.call(UsersService.setPermission, SetPermissionRequest.create({ user: "shop", permission }));
+  await queue.publish(null, { id: "a", delay: "1h" });
+  await arrive();
+  assert.equal((await queue.recall("a")).outcome, "done");
 });

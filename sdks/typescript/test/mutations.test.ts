@@ -1,9 +1,8 @@
 import assert from "node:assert/strict";
-import { EventEmitter } from "node:events";
 import { test } from "node:test";
-import { Client as GrpcClient, Metadata, status } from "@grpc/grpc-js";
+import { Client as GrpcClient } from "@grpc/grpc-js";
 import { InvalidArgument, NotFound, OutcomeUnknown } from "dwell-client";
-import { useServer } from "./support.js";
+import { delayAttempt, useServer } from "./support.js";
 
 const namespace = useServer();
 
@@ -91,30 +90,34 @@ for (const delayedMethod of ["Recall", "MutateBatch"]) {
   test(`an aborted ${delayedMethod} does not remove a later publish, however late it arrives`, async (context) => {
     const queue = await (await namespace()).client.queue("orders").declare();
     const controller = new AbortController();
-    const send = GrpcClient.prototype.makeUnaryRequest;
-    let arrive: (() => Promise<unknown>) | undefined;
-    context.mock.method(GrpcClient.prototype, "makeUnaryRequest", function (this: GrpcClient, ...call: unknown[]) {
-      if (arrive || !String(call[0]).endsWith(`/${delayedMethod}`)) return Reflect.apply(send, this, call);
-      const respond = call.pop() as (error: unknown) => void;
-      arrive = () => new Promise((resolve) => Reflect.apply(send, this, [...call, resolve]));
-      const pending = Object.assign(new EventEmitter(), { cancel() {} });
-      setImmediate(() => {
-        controller.abort();
-        // The retry hint keeps the connection open for the delayed request.
-        const metadata = new Metadata();
-        metadata.set("dwell-retry-after-ms", "10");
-        respond(Object.assign(new Error("no answer"), { code: status.UNAVAILABLE, details: "no answer", metadata }));
-        pending.emit("status");
-      });
-      return pending;
-    });
+    const arrive = delayAttempt(context, delayedMethod, () => controller.abort());
 
     await Promise.all([
       delayedMethod === "MutateBatch" && queue.recall("a"),
       assert.rejects(queue.recall("b", { signal: controller.signal }), OutcomeUnknown),
     ]);
     await queue.publish(null, { id: "b", delay: "1h" });
-    await arrive?.();
+    await arrive();
+    assert.equal((await queue.recall("b")).outcome, "done");
+  });
+
+  test(`a ${delayedMethod} that has timed out does not remove a later publish`, async (context) => {
+    const queue = await (await namespace()).client.queue("orders").declare();
+    const now = performance.now.bind(performance);
+    const passDeadline = () => {
+      const clock = context.mock.method(performance, "now", () => now() + 3_600_000);
+      // The client sees the failure in this turn of the event loop.
+      setImmediate(() => clock.mock.restore());
+    };
+    const arrive = delayAttempt(context, delayedMethod, passDeadline);
+
+    // A full batch and a further call need two withdrawals.
+    const ids = delayedMethod === "Recall" ? ["b"] : ["a", ...Array<string>(256).fill("b")];
+    const results = await Promise.allSettled(ids.map((id) => queue.recall(id)));
+    const last = results.at(-1);
+    assert.ok(last?.status === "rejected" && last.reason instanceof OutcomeUnknown);
+    await queue.publish(null, { id: "b", delay: "1h" });
+    await arrive();
     assert.equal((await queue.recall("b")).outcome, "done");
   });
 }

@@ -10,6 +10,7 @@ import {
 } from "../errors.js";
 import { MessagesService, type PublishMessage, type PublishResult } from "../generated/dwell/v1/messages.js";
 import { injectContext } from "../tracing.js";
+import type { PublishFence } from "../transport/fence.js";
 import type { Transport } from "../transport/transport.js";
 import type { Producers } from "./producers.js";
 
@@ -40,6 +41,7 @@ export class Publisher {
   constructor(
     private readonly transport: Transport,
     private readonly producers: Producers,
+    private readonly fence: PublishFence,
   ) {}
 
   publish(message: PublishMessage, signal?: AbortSignal): Promise<PublishResult> {
@@ -101,10 +103,9 @@ export class Publisher {
   }
 
   async #send(entries: Entry[]): Promise<void> {
-    const { fence } = this.transport;
-    if (fence.isBlocking) {
+    if (this.fence.isBlocking) {
       try {
-        await fence.wait(entries.at(-1)?.deadline ?? 0);
+        await this.fence.wait(entries.at(-1)?.deadline ?? 0);
       } catch (error) {
         for (const entry of entries) entry.reject(error);
         return;

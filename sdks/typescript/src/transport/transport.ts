@@ -4,7 +4,6 @@ import { onAbort } from "../abort.js";
 import type { Config } from "../config.js";
 import { DwellError, NotFound, OutcomeUnknown, PermissionDenied, Unauthenticated, Unavailable } from "../errors.js";
 import type { Connection, Method, UnaryMethod } from "./connection.js";
-import { PublishFence } from "./fence.js";
 import { Pool } from "./pool.js";
 import { retryDelay, TransientFailure, timeoutError } from "./status.js";
 
@@ -43,7 +42,6 @@ const ATTEMPT_MIN_MS = 100;
 /** Calls with node selection, retries and deadlines. */
 export class Transport {
   readonly pool: Pool;
-  readonly fence = new PublishFence();
   #warnedAt = Number.NEGATIVE_INFINITY;
 
   constructor(readonly config: Config) {
