@@ -20,7 +20,7 @@ use std::sync::Arc;
 use crate::calendar::Calendar;
 use crate::command::{Cron, Pattern, Recurrence, ScheduleDefinition, WhenClosed};
 use crate::cron::{RecurrenceError, parse_times};
-use crate::limits::{FIRINGS_STEP_MAX, SET_TIME_MS_MAX};
+use crate::limits::{DATES_MAX, FIRINGS_STEP_MAX, SET_TIME_MS_MAX};
 use crate::record::SettledRecord;
 use crate::refusal::Refusal;
 use crate::time_zones::TimeZoneDatabase;
@@ -99,11 +99,15 @@ impl Timetable {
     }
 
     /// Returns the old and the new due time of the occurrences that this timetable has after `at_ms`, and that
-    /// `successor` moves to `at_ms` or earlier. Examines up to [`FIRINGS_STEP_MAX`] occurrences.
+    /// `successor` moves to `at_ms` or earlier.
+    ///
+    /// A rule that repeats has the same times of day on each of its dates, so its occurrences either all merge with
+    /// others, or fill the schedule's held firings at once. The first [`FIRINGS_STEP_MAX`] of them therefore suffice.
     pub fn moved_into_the_past(&self, successor: &Timetable, at_ms: u64) -> Vec<(u64, u64)> {
         let (Some(old), Some(new)) = (self.moves(), successor.moves()) else { return Vec::new() };
         let pending = std::iter::successors(old.first_pending(at_ms), |wall_ms| old.occurrence_from(wall_ms + 1));
-        let nearby = pending.take(FIRINGS_STEP_MAX).take_while(|wall_ms| !new.is_after_day_of(*wall_ms, at_ms));
+        let examined_max = if matches!(self.rule, Rule::Dates(_)) { DATES_MAX } else { FIRINGS_STEP_MAX };
+        let nearby = pending.take(examined_max).take_while(|wall_ms| !new.is_after_day_of(*wall_ms, at_ms));
 
         let due_times = nearby.filter_map(|wall_ms| old.due_ms(wall_ms).zip(new.due_ms(wall_ms)));
         due_times.filter(|(old_ms, new_ms)| *old_ms > at_ms && *new_ms <= at_ms).collect()
@@ -221,7 +225,7 @@ mod tests {
     use super::*;
     use crate::command::{Dates, Interval};
     use crate::cron::expression::GRAMMAR;
-    use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
+    use crate::limits::INTERVAL_MS_MIN;
 
     fn timetable(pattern: Option<Pattern>) -> Result<Timetable, RecurrenceError> {
         Timetable::new(&Recurrence { pattern }, &TimeZoneDatabase::original())

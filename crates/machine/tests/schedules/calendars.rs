@@ -1,6 +1,6 @@
 //! Tests schedules whose calendars change.
 
-use dwell_machine::limits::SCHEDULE_KEPT_MS;
+use dwell_machine::limits::{DATES_MAX, SCHEDULE_KEPT_MS};
 use dwell_machine::*;
 use proptest::prelude::*;
 
@@ -108,6 +108,20 @@ fn closing_a_date_fires_an_occurrence_that_moves_into_the_past_unless_it_merges(
         node.run_until(december(5, 0));
         assert_eq!(node.stored_due_times(), expected, "{expression}");
     }
+}
+
+#[test]
+fn an_occurrence_that_moves_into_the_past_fires_however_many_precede_it() {
+    let evening = (0..DATES_MAX as u64 - 1).map(|second| december(2, 20) + second * 1000);
+    let at_ms = evening.chain([december(3, 7)]).collect();
+    let recurrence = Recurrence { pattern: Some(Pattern::Dates(Dates { at_ms })) };
+    let definition = ScheduleDefinition { recurrence, ..cron("0 0 * * *", "UTC", WhenClosed::PreviousDay) };
+    let mut node = Node::with_calendar(office("UTC", &[]), &definition);
+
+    node.run_until(december(2, 8));
+    node.set_calendar(office("UTC", &[3]));
+    node.run_until(december(2, 9));
+    assert_eq!(node.stored_due_times(), [december(2, 7)]);
 }
 
 #[test]
