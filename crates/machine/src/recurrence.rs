@@ -20,7 +20,7 @@ use std::sync::Arc;
 use crate::calendar::Calendar;
 use crate::command::{Cron, Pattern, Recurrence, ScheduleDefinition, WhenClosed};
 use crate::cron::{RecurrenceError, parse_times};
-use crate::limits::{DATES_MAX, FIRINGS_STEP_MAX, SET_TIME_MS_MAX};
+use crate::limits::SET_TIME_MS_MAX;
 use crate::record::SettledRecord;
 use crate::refusal::Refusal;
 use crate::time_zones::TimeZoneDatabase;
@@ -99,18 +99,9 @@ impl Timetable {
     }
 
     /// Returns the old and the new due time of the occurrences that this timetable has after `at_ms`, and that
-    /// `successor` moves to `at_ms` or earlier.
-    ///
-    /// A rule that repeats has the same times of day on each of its dates, so its occurrences either all merge with
-    /// others, or fill the schedule's held firings at once. The first [`FIRINGS_STEP_MAX`] of them therefore suffice.
+    /// `successor` moves to `at_ms` or earlier. Omits those that merge with another under either timetable.
     pub fn moved_into_the_past(&self, successor: &Timetable, at_ms: u64) -> Vec<(u64, u64)> {
-        let (Some(old), Some(new)) = (self.moves(), successor.moves()) else { return Vec::new() };
-        let pending = std::iter::successors(old.first_pending(at_ms), |wall_ms| old.occurrence_from(wall_ms + 1));
-        let examined_max = if matches!(self.rule, Rule::Dates(_)) { DATES_MAX } else { FIRINGS_STEP_MAX };
-        let nearby = pending.take(examined_max).take_while(|wall_ms| !new.is_after_day_of(*wall_ms, at_ms));
-
-        let due_times = nearby.filter_map(|wall_ms| old.due_ms(wall_ms).zip(new.due_ms(wall_ms)));
-        due_times.filter(|(old_ms, new_ms)| *old_ms > at_ms && *new_ms <= at_ms).collect()
+        self.moves().zip(successor.moves()).map_or_default(|(old, new)| old.moved_into_the_past(new, at_ms))
     }
 
     /// Estimates the time within a range at which the calendar lets the schedule be due.
@@ -151,8 +142,12 @@ pub fn has_skippable_occurrence(definition: &ScheduleDefinition, timetable: &Tim
 }
 
 fn within_bounds(definition: &ScheduleDefinition, after_ms: u64, next: impl Fn(u64) -> Option<u64>) -> Option<u64> {
-    let due_ms = next(after_ms.max(definition.start_at_ms.saturating_sub(1)))?;
-    (definition.end_at_ms == 0 || due_ms < definition.end_at_ms).then_some(due_ms)
+    next(after_ms.max(definition.start_at_ms.saturating_sub(1))).filter(|due_ms| is_within_bounds(definition, *due_ms))
+}
+
+/// Returns whether a time is between the schedule's start (inclusive) and end (exclusive).
+pub fn is_within_bounds(definition: &ScheduleDefinition, at_ms: u64) -> bool {
+    definition.start_at_ms <= at_ms && (definition.end_at_ms == 0 || at_ms < definition.end_at_ms)
 }
 
 /// Returns whether an expression selects an hour that its time zone skips or repeats in the two years after `now_ms`.
@@ -225,7 +220,7 @@ mod tests {
     use super::*;
     use crate::command::{Dates, Interval};
     use crate::cron::expression::GRAMMAR;
-    use crate::limits::INTERVAL_MS_MIN;
+    use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
 
     fn timetable(pattern: Option<Pattern>) -> Result<Timetable, RecurrenceError> {
         Timetable::new(&Recurrence { pattern }, &TimeZoneDatabase::original())

@@ -12,6 +12,7 @@ use crate::command::{
     CalendarDefinition, CalendarInterval, Cron, DateEntry, Interval, Pattern, Recurrence, ScheduleDefinition,
     WeeklyPeriod, WhenClosed,
 };
+use crate::limits::FIRINGS_HELD_MAX;
 use crate::time_zones::TimeZoneDatabase;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -110,6 +111,44 @@ fn pattern(kind: usize, minutes: u64, time_zone: &str, anchor_ms: u64) -> Patter
 }
 
 proptest! {
+    /// The model examines every occurrence, and finds those that merge by searching for due times.
+    #[test]
+    fn the_first_occurrences_show_what_a_change_moves_into_the_past(
+        times in prop::sample::select(vec!["0 12", "*/10 0-23", "*/10 *", "5 3,20"]),
+        weekdays in prop::sample::subsequence(vec!["MON", "TUE", "WED", "THU", "FRI", "SAT"], 1..=3),
+        holidays in prop::array::uniform2(prop::collection::btree_set(0..7_u64, 0..5)),
+        when_closed in prop::sample::select(vec![NextDay, PreviousDay]),
+        elapsed_ms in 0..7 * DAY_MS,
+    ) {
+        let start_ms = at("2027-01-11T00:00Z");
+        let now_ms = start_ms + elapsed_ms;
+        let pattern = cron(&format!("{times} * * {}", weekdays.join(",")), BERLIN);
+        let calendars = holidays.map(|days| office(days.iter().map(|day| date(start_ms / DAY_MS + day))));
+        let [old, new] = calendars.clone().map(|calendar| timetable(pattern.clone(), Some(calendar), when_closed));
+
+        let moved = |calendar: &Calendar, at_ms| {
+            let day = calendar.local().day_of(at_ms);
+            let day = match when_closed {
+                NextDay => calendar.next_working_day(day - 1),
+                _ => calendar.previous_working_day(day + 1),
+            };
+            calendar.local().same_time_on(day, at_ms).unwrap()
+        };
+        let is_due = |timetable: &Timetable, at_ms: u64| timetable.next_after(at_ms - 1) == Some(at_ms);
+        let plain = timetable(pattern, None, Skip);
+        let expected: BTreeSet<u64> = due_times(&plain, start_ms - 3 * DAY_MS)
+            .take_while(|at_ms| *at_ms < start_ms + 8 * DAY_MS)
+            .map(|at_ms| (moved(&calendars[0], at_ms), moved(&calendars[1], at_ms)))
+            .filter(|(old_ms, new_ms)| *old_ms > now_ms && *new_ms <= now_ms)
+            .filter(|(old_ms, new_ms)| !is_due(&new, *old_ms) && !is_due(&old, *new_ms))
+            .map(|(_, new_ms)| new_ms)
+            .collect();
+
+        let found: BTreeSet<u64> = old.moved_into_the_past(&new, now_ms).into_iter().map(|(_, at_ms)| at_ms).collect();
+        prop_assert!(found.is_subset(&expected));
+        prop_assert!(found == expected || found.len() > FIRINGS_HELD_MAX, "{} of {}", found.len(), expected.len());
+    }
+
     #[test]
     fn due_times_match_a_model_that_moves_each_occurrence(
         (time_zone, transition) in prop::sample::select(vec![

@@ -7,12 +7,14 @@
 //! 00:00. If the rule names times of day in that zone, it keeps the named time even if the clock skips it on the
 //! original date. Otherwise a daily job would run twice on the Monday after a transition.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::periods::first_instant;
 use super::rule::Rule;
 use crate::calendar::Calendar;
-use crate::limits::{CLOSED_PERIODS_MAX, MOVE_DAYS_MAX, SET_TIME_MS_MAX};
+use crate::limits::{CLOSED_PERIODS_MAX, DATES_MAX, FIRINGS_STEP_MAX, MOVE_DAYS_MAX, SET_TIME_MS_MAX};
 use crate::record::SettledRecord;
 use crate::time_zones::zone::Occurrence;
 
@@ -78,19 +80,71 @@ impl<'a> Moves<'a> {
         first.or_else(|| self.occurrence_from(bounds.due_wall_ms))
     }
 
-    /// Returns the due time of an occurrence, unless it would move too far.
-    pub fn due_ms(self, wall_ms: i64) -> Option<u64> {
-        let working_day = self.destination(wall_ms.div_euclid(DAY_MS))?;
-        self.instant_ms(working_day * DAY_MS + wall_ms.rem_euclid(DAY_MS))
+    /// Implements [`super::Timetable::moved_into_the_past`].
+    ///
+    /// A rule that repeats has the same times of day on each of its dates, so its occurrences either all merge with
+    /// others, or fill the schedule's held firings at once. The first [`FIRINGS_STEP_MAX`] of them therefore suffice.
+    pub fn moved_into_the_past(self, new: Moves<'_>, at_ms: u64) -> Vec<(u64, u64)> {
+        let examined_max = if self.is_list() { DATES_MAX } else { FIRINGS_STEP_MAX };
+        let end_wall_ms = new.first_date_beyond(new.calendar.local().day_of(at_ms)) * DAY_MS;
+        let pending = self.occurrences_from(self.first_pending(at_ms));
+        let nearby = pending.take(examined_max).take_while(|wall_ms| *wall_ms < end_wall_ms);
+
+        let was_due = LazyCell::new(|| self.due_test());
+        let is_due = LazyCell::new(|| new.due_test());
+        let moved = nearby.filter_map(|wall_ms| {
+            let old_wall_ms = self.due_wall_ms(wall_ms)?;
+            let new_wall_ms = new.due_wall_ms(wall_ms)?;
+            let old_ms = self.instant_ms(old_wall_ms).filter(|old_ms| *old_ms > at_ms)?;
+            let new_ms = new.instant_ms(new_wall_ms).filter(|new_ms| *new_ms <= at_ms)?;
+            (!was_due(new_wall_ms) && !is_due(old_wall_ms)).then_some((old_ms, new_ms))
+        });
+        moved.collect()
     }
 
-    /// Returns whether an occurrence is due on a later date than that of `at_ms`.
-    pub fn is_after_day_of(self, wall_ms: i64, at_ms: u64) -> bool {
-        wall_ms >= self.first_date_beyond(self.calendar.local().day_of(at_ms)) * DAY_MS
+    fn is_list(self) -> bool {
+        matches!(self.rule, Rule::Dates(_))
+    }
+
+    fn occurrences_from(self, first_wall_ms: Option<i64>) -> impl Iterator<Item = i64> {
+        std::iter::successors(first_wall_ms, move |wall_ms| self.occurrence_from(wall_ms + 1))
+    }
+
+    /// Returns the local time at which an occurrence is due, unless it would move too far.
+    fn due_wall_ms(self, wall_ms: i64) -> Option<i64> {
+        Some(self.destination(wall_ms.div_euclid(DAY_MS))? * DAY_MS + wall_ms.rem_euclid(DAY_MS))
+    }
+
+    /// Returns a test of whether any occurrence is due at a local time. A calendar change asks it many times for each
+    /// schedule, so it must not search every date that moves to the working day.
+    fn due_test(self) -> impl Fn(i64) -> bool {
+        let listed: Option<BTreeSet<i64>> = self.is_list().then(|| {
+            let occurrences = self.occurrences_from(self.occurrence_from(EARLIEST_WALL_MS));
+            let due = |wall_ms| self.due_wall_ms(wall_ms).filter(|due| wall_ms >= self.unsettled_from(*due));
+            occurrences.filter_map(due).collect()
+        });
+        move |due_wall_ms| listed.as_ref().map_or_else(|| self.repeats_at(due_wall_ms), |it| it.contains(&due_wall_ms))
+    }
+
+    /// Returns whether a rule that repeats is due at a local time. The first date with occurrences normally decides.
+    fn repeats_at(self, due_wall_ms: i64) -> bool {
+        let working_day = due_wall_ms.div_euclid(DAY_MS);
+        if !self.calendar.is_working_day(working_day) {
+            return false;
+        }
+
+        let bounds = Bounds { after_ms: 0, due_wall_ms, occurrence_wall_ms: self.unsettled_from(due_wall_ms) };
+        self.first_of_each_date(working_day, bounds).any(|wall_ms| (wall_ms - due_wall_ms) % DAY_MS == 0)
+    }
+
+    /// Returns the lower bound on the occurrences that can be due at a local time.
+    fn unsettled_from(self, due_wall_ms: i64) -> i64 {
+        let applies = |settled: &SettledRecord| self.instant_ms(due_wall_ms).is_none_or(|at_ms| at_ms > settled.at_ms);
+        self.settled.filter(applies).map_or(EARLIEST_WALL_MS, |settled| settled.pending_wall_ms)
     }
 
     /// Returns the occurrence with the lowest local time at or after `from_wall_ms`.
-    pub fn occurrence_from(self, from_wall_ms: i64) -> Option<i64> {
+    fn occurrence_from(self, from_wall_ms: i64) -> Option<i64> {
         if self.names_local_times {
             return self.rule.first_wall_ms(from_wall_ms);
         }

@@ -10,7 +10,9 @@ use crate::limits::{
     SCHEDULE_KEPT_MS, TARGETS_MAX,
 };
 use crate::record::{FiringProblem, FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
-use crate::recurrence::{ScheduleCalendar, Timetable, has_skippable_occurrence, jitter, next_due, parse_timetable};
+use crate::recurrence::{
+    ScheduleCalendar, Timetable, has_skippable_occurrence, is_within_bounds, jitter, next_due, parse_timetable,
+};
 use crate::state::calendars::Calendars;
 use crate::state::clock::Clock;
 use crate::store::{Store, Table, WriteExt, key};
@@ -377,9 +379,11 @@ impl Schedule {
     /// merge with another firing under either timetable. Returns the first due time that exceeds the limit.
     fn hold_moved(&mut self, old: &Timetable, new: &Timetable, after_ms: u64, now_ms: u64) -> Option<u64> {
         for (old_ms, due_ms) in old.moved_into_the_past(new, after_ms) {
-            let has_left = || !self.is_due_at(new, old_ms) && self.is_due_at(old, old_ms);
-            let has_arrived = || !self.is_due_at(old, due_ms) && self.is_due_at(new, due_ms);
-            if self.row.held.iter().any(|held| held.due_ms == due_ms) || !has_left() || !has_arrived() {
+            let is_held = self.row.held.iter().any(|held| held.due_ms == due_ms);
+            if is_held
+                || !is_within_bounds(&self.row.definition, old_ms)
+                || !is_within_bounds(&self.row.definition, due_ms)
+            {
                 continue;
             }
 
