@@ -118,6 +118,25 @@ fn a_pause_ends_by_itself_and_then_the_calendar_applies() {
 }
 
 #[test]
+fn a_restored_queue_follows_its_calendar_whichever_openings_it_has_missed() {
+    // The backup is from the night or from the day, and so is the resumption.
+    for (backup, resumption, start) in [(5, 7, 9), (5, 11, 11), (5, 18, 33), (11, 18, 33), (11, 35, 35)] {
+        let mut node = office();
+        node.publish([job("a")]);
+        node.run_until(at(backup));
+        bootstrap_namespace(&mut node.store, COMMAND_FORMAT, 0, 0).unwrap();
+        node.reopen();
+        node.apply(Command::AdvanceIds(AdvanceIds::default()));
+
+        node.machine.apply(&mut node.store, at(resumption), Vec::new()).unwrap();
+        node.apply(Command::ResumeNamespace(ResumeNamespace {}));
+        node.start_worker(1);
+        node.run_until(at(36));
+        assert_eq!(node.times(), [at(start)], "backup at {backup}, resumed at {resumption}");
+    }
+}
+
+#[test]
 fn a_deleted_queue_leaves_no_timer() {
     let mut node = Node::new(QueueSettings { paused_until_ms: at(0), ..Default::default() });
     node.assert_deletes_cleanly();
