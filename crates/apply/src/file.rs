@@ -111,9 +111,8 @@ fn section(
     entries.into_iter().map(convert).collect()
 }
 
-fn calendar(name: String, mut value: Value) -> Result<Object> {
-    let keep_dates: Option<bool> = parse(take(&mut value, "keep_dates")).context("keep_dates")?;
-    Ok(Object::Calendar { name, definition: parse::<CalendarDefinition>(value)?.into(), keep_dates })
+fn calendar(name: String, value: Value) -> Result<Object> {
+    Ok(Object::Calendar(name, parse::<CalendarDefinition>(value)?.into()))
 }
 
 fn policy(name: String, value: Value, operator: bool) -> Result<Object> {

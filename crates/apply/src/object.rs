@@ -11,15 +11,8 @@ use crate::id::ObjectId;
 /// An object in a namespace, with its definition.
 #[derive(Debug, Clone)]
 pub enum Object {
-    /// A calendar.
-    Calendar {
-        /// The calendar's name.
-        name: String,
-        /// The hours and dates.
-        definition: v1::CalendarDefinition,
-        /// Whether an existing calendar keeps the dates that `definition` lacks. If unset, it does, with a warning.
-        keep_dates: Option<bool>,
-    },
+    /// A calendar with its name.
+    Calendar(String, v1::CalendarDefinition),
     /// A policy or an operator policy.
     Policy(Box<Policy>),
     /// An exchange with its name.
@@ -56,7 +49,7 @@ impl Object {
     /// Returns the kind and the name of the object.
     pub fn id(&self) -> ObjectId {
         ObjectId(match self {
-            Object::Calendar { name, .. } => Id::Calendar(name.clone()),
+            Object::Calendar(name, _) => Id::Calendar(name.clone()),
             Object::Policy(policy) if policy.operator => Id::OperatorPolicy(policy.name.clone()),
             Object::Policy(policy) => Id::Policy(policy.name.clone()),
             Object::Exchange(name, _) => Id::Exchange(name.clone()),
@@ -74,7 +67,7 @@ impl Object {
     pub async fn declare(&self, client: &Client, action: &Action, version: u32) -> Result<Vec<String>, Error> {
         match self {
             _ if *action == Action::Keep => Ok(Vec::new()),
-            Object::Calendar { name, definition, .. } => {
+            Object::Calendar(name, definition) => {
                 let declared = client.declare_calendar(name, definition.clone(), version).await?;
                 self.unless_superseded(declared.superseded, ErrorReason::CalendarConflict, declared.warnings)
             }

@@ -160,11 +160,7 @@ fn recorded_objects(record: Option<&v1::File>) -> BTreeMap<Vec<u8>, Recorded> {
 }
 
 fn declaration(planner: &mut Planner, object: &Object) -> Step {
-    let mut object = object.clone();
-    if let Object::Calendar { name, definition, keep_dates } = &mut object {
-        planner.add_kept_dates(name, definition, *keep_dates);
-    }
-
+    let object = object.clone();
     let id = object.id();
     let decision = planner.decide(&object).and_then(|action| {
         precheck::file_object(&id.to_proto())?;

@@ -46,7 +46,7 @@ impl Planner {
     /// Fails if the object is invalid, or differs from the existing one and cannot replace it.
     pub fn decide(&mut self, object: &Object) -> Result<Action> {
         match object {
-            Object::Calendar { name, definition, .. } => self.calendar(name, definition),
+            Object::Calendar(name, definition) => self.calendar(name, definition),
             Object::Policy(policy) => self.policy(policy),
             Object::Exchange(name, settings) => self.exchange(name, settings),
             Object::Queue(name, settings) => self.queue(name, settings.values()),

@@ -41,7 +41,7 @@ impl References {
             Object::Schedule { definition, .. } => of_schedule(definition),
             Object::Policy(policy) => policy.settings.as_ref().map(of_policy).unwrap_or_default(),
             // An exchange never changes, and the planner adds a new one to the state.
-            Object::Exchange(..) | Object::Calendar { .. } | Object::Binding(_) => return,
+            Object::Exchange(..) | Object::Calendar(..) | Object::Binding(_) => return,
         };
         self.insert(object.id().0, named);
     }

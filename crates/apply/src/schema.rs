@@ -28,11 +28,6 @@ pub fn json_schema() -> String {
 
 /// Adds what a file accepts beyond the forms of the HTTP API.
 fn add_file_fields(types: &mut Value) {
-    types["CalendarDefinition"]["properties"]["keep_dates"] = json!({
-        "type": "boolean",
-        "description": "Whether to keep the dates that the file does not list, such as imported holidays. \
-            By default, they are kept with a warning.",
-    });
     types["QueueSettings"]["properties"]["amqp"] = json!({ "$ref": "#/$defs/Amqp" });
     types["ScheduleDefinition"]["properties"]["paused"] =
         json!({ "type": "boolean", "description": "If true, the schedule is created paused." });

@@ -107,7 +107,8 @@ pub use dwell_proto::v1::{
 };
 pub use dwell_proto::v1::{
     Calendar, CalendarDefinition, CalendarTiming, DateEntry, DatePeriod, GetCalendarResponse as CalendarReport,
-    Opening, PreviewCalendarRequest, PreviewCalendarResponse as CalendarPreview, Weekday, WeeklyPeriod, WhenClosed,
+    ImportedDates, Opening, PreviewCalendarRequest, PreviewCalendarResponse as CalendarPreview, Weekday, WeeklyPeriod,
+    WhenClosed,
 };
 pub use dwell_proto::v1::{CalendarUnit, GetTimelineResponse as Timeline, TimelineBucket, TimelineQueue};
 pub use dwell_proto::v1::{ClientConnection, ClientProtocol};

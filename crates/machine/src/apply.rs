@@ -124,6 +124,7 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::DeleteSchedule(command) => schedule::delete(step, &command),
         Command::ControlSchedule(command) => schedule::control(step, &command),
         Command::DeclareCalendar(command) => calendar::declare(step, *command),
+        Command::ImportDates(command) => calendar::import(step, *command),
         Command::DeleteCalendar(command) => calendar::delete(step, command),
         Command::SetSuspension(command) => Ok(suspension::set(step, &command)),
         Command::HoldPush(command) => Ok(topology::push::hold(step, &command)),

@@ -21,7 +21,7 @@ mod zoned;
 #[cfg(test)]
 mod tests;
 
-use crate::command::CalendarDefinition;
+use crate::command::{CalendarDefinition, ImportedDates};
 use crate::limits::COVERAGE_WARNING_MS;
 use crate::time_zones::TimeZoneDatabase;
 use crate::time_zones::zone::Zone;
@@ -49,6 +49,15 @@ impl Calendar {
         let rules = parse::rules(definition)?;
         let last_year_covered = parse::last_year_covered(definition.last_year_covered)?;
         Ok(Calendar { zone, rules, last_year_covered })
+    }
+
+    /// Validates imported dates, including those that a declaration overrides.
+    ///
+    /// # Errors
+    /// Returns the first invalid field.
+    pub fn check_imported(imported: &ImportedDates) -> Result<(), InvalidCalendar> {
+        parse::dates(&imported.dates)?;
+        parse::last_year_covered(imported.last_year_covered).map(drop)
     }
 
     /// Returns the calendar in its own time zone.

@@ -85,7 +85,7 @@ pub use query::vitals::{Abandonment, GroupObstacle, LATE_AFTER_MS, Obstacle, Vit
 pub use query::workload::Workload;
 pub use record::{
     AppliedPolicies, CalendarRecord, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, Disposition,
-    FileRecord, FiringOutcome, FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind,
+    FileRecord, FiringOutcome, FiringProblem, FiringRecord, HeldMessages, HistoryEvent, HistoryEventKind, ImportRecord,
     MessageRecord, MovedFrom, MovedSchedule, MutationOutcome, NamespaceRecord, OutboxRecord, QueueKind, Totals,
     UserRecord,
 };

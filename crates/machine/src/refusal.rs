@@ -169,6 +169,14 @@ pub enum Refusal {
          it with a higher version"
     )]
     CalendarDiffers { calendar: String, field: &'static str, version: u32 },
+    #[error("calendar `{calendar}` has received another import, with version {version}; read it and import again")]
+    ImportSuperseded { calendar: String, version: u32 },
+    #[error(
+        "calendar `{calendar}` would have {entries} declared and imported dates, but the limit is {}; remove past \
+         ones, for example with `dwell calendar import --replace`",
+        crate::limits::DATE_ENTRIES_MAX
+    )]
+    TooManyCalendarDates { calendar: String, entries: usize },
     #[error(
         "cannot delete calendar `{calendar}`: {queues} queue(s) and {schedules} schedule(s) use it; change or delete \
          them first"

@@ -1,6 +1,6 @@
 //! Tests calendars as replicated state.
 
-use dwell_machine::limits::{CALENDAR_QUEUES_MAX, CALENDAR_SCHEDULES_MAX, CALENDARS_MAX};
+use dwell_machine::limits::{CALENDAR_QUEUES_MAX, CALENDAR_SCHEDULES_MAX, CALENDARS_MAX, DATE_ENTRIES_MAX};
 use dwell_machine::*;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -44,6 +44,66 @@ fn only_a_higher_version_changes_a_calendar() {
 
     assert_eq!(run(store, declare("office", 2, &[3])), declared(CalendarOutcome::Updated));
     assert_eq!(opening_hour(&Machine::open(store).unwrap()), 24 + 17);
+}
+
+fn closed(date: &str) -> DateEntry {
+    DateEntry { date: date.into(), ..Default::default() }
+}
+
+fn import(dates: Vec<DateEntry>, version: u32) -> Command {
+    let imported = ImportedDates { dates, last_year_covered: 2030, version };
+    Command::ImportDates(Box::new(ImportDates { calendar: "office".into(), imported }))
+}
+
+#[test]
+fn imported_dates_neither_conflict_with_a_declaration_nor_are_removed_by_one() {
+    let store = &mut MemoryStore::default();
+    let hour = |store: &MemoryStore| opening_hour(&Machine::open(store).unwrap());
+    run(store, declare("office", 1, &[2, 3]));
+    assert_eq!(run(store, import(vec![closed("2026-12-01")], 1)), Reply::Done);
+
+    assert_eq!(run(store, declare("office", 1, &[2, 3])), Reply::CalendarDeclared(CalendarOutcome::Unchanged));
+    assert_eq!(hour(store), 24 + 17);
+    assert_eq!(run(store, declare("office", 2, &[2, 4])), Reply::CalendarDeclared(CalendarOutcome::Updated));
+    assert_eq!(hour(store), 2 * 24 + 17);
+
+    let mut overriding = declaration("office", 3, &[2, 4]);
+    let periods = vec![DatePeriod { start: "10:00".into(), end: "11:00".into() }];
+    overriding.definition.dates = vec![DateEntry { periods, ..closed("2026-12-01") }];
+    overriding.definition.last_year_covered = 2031;
+    run(store, Command::DeclareCalendar(Box::new(overriding)));
+    assert_eq!(hour(store), 18);
+    assert_eq!(Machine::open(store).unwrap().calendar("office").unwrap().record.definition.last_year_covered, 2030);
+
+    run(store, declare("office", 4, &[2, 4]));
+    assert_eq!(hour(store), 2 * 24 + 17);
+    assert_eq!(run(store, import(Vec::new(), 2)), Reply::Done);
+    assert_eq!(hour(store), 17);
+}
+
+#[test]
+fn an_import_can_be_repeated_but_overwrites_no_concurrent_one() {
+    let store = &mut MemoryStore::default();
+    run(store, declare("office", 0, &[2]));
+    for _ in 0..2 {
+        assert_eq!(run(store, import(vec![closed("2026-12-01")], 1)), Reply::Done);
+    }
+
+    let superseded = Refusal::ImportSuperseded { calendar: "office".into(), version: 1 };
+    assert_eq!(run(store, import(vec![closed("2026-12-08")], 1)), Reply::Refused(superseded));
+}
+
+#[test]
+fn declared_and_imported_dates_share_one_limit() {
+    let store = &mut MemoryStore::default();
+    run(store, declare("office", 0, &[2]));
+    let new_years = (3000..).take(DATE_ENTRIES_MAX).map(|year| closed(&format!("{year}-01-01")));
+    assert_eq!(run(store, import(new_years.collect(), 1)), Reply::Done);
+
+    let mut extended = declaration("office", 1, &[2]);
+    extended.definition.dates = vec![closed("2026-12-01")];
+    let too_many = Refusal::TooManyCalendarDates { calendar: "office".into(), entries: DATE_ENTRIES_MAX + 1 };
+    assert_eq!(run(store, Command::DeclareCalendar(Box::new(extended))), Reply::Refused(too_many));
 }
 
 #[test]

@@ -360,12 +360,77 @@ func (x *DatePeriod) GetEnd() string {
 	return ""
 }
 
+// The dates that were imported into a calendar. A declared entry takes precedence over an imported one for the same date.
+type ImportedDates struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 2,000 dates. Each may appear once.
+	Dates []*DateEntry `protobuf:"bytes,1,rep,name=dates,proto3" json:"dates,omitempty"`
+	// The last year for which `dates` is complete, or 0 if it never runs out.
+	LastYearCovered uint32 `protobuf:"varint,2,opt,name=last_year_covered,json=lastYearCovered,proto3" json:"last_year_covered,omitempty"`
+	// The number of the import, from 1. It keeps concurrent imports from overwriting each other, and is independent of the
+	// version of the declaration.
+	Version       uint32 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportedDates) Reset() {
+	*x = ImportedDates{}
+	mi := &file_dwell_v1_calendars_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportedDates) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportedDates) ProtoMessage() {}
+
+func (x *ImportedDates) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_calendars_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportedDates.ProtoReflect.Descriptor instead.
+func (*ImportedDates) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ImportedDates) GetDates() []*DateEntry {
+	if x != nil {
+		return x.Dates
+	}
+	return nil
+}
+
+func (x *ImportedDates) GetLastYearCovered() uint32 {
+	if x != nil {
+		return x.LastYearCovered
+	}
+	return 0
+}
+
+func (x *ImportedDates) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // A calendar with its current status.
 type Calendar struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the calendar.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The calendar's hours and dates.
+	// The hours and dates that apply, both declared and imported. Of two last years covered, it has the earlier one.
 	Definition *CalendarDefinition `protobuf:"bytes,2,opt,name=definition,proto3" json:"definition,omitempty"`
 	// The highest `DeclareCalendarRequest.version` that the calendar was declared with.
 	Version uint32 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
@@ -373,21 +438,25 @@ type Calendar struct {
 	Owner string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
 	// The creation time, in milliseconds since the Unix epoch.
 	CreatedAtMs int64 `protobuf:"varint,5,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
-	// The time at which the current version was declared, in milliseconds since the Unix epoch.
+	// The time of the latest declaration or import that changed the calendar, in milliseconds since the Unix epoch.
 	UpdatedAtMs int64 `protobuf:"varint,6,opt,name=updated_at_ms,json=updatedAtMs,proto3" json:"updated_at_ms,omitempty"`
 	// True if the calendar is open now, in its own time zone.
 	Open bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`
 	// The time at which an open calendar closes, or a closed one opens. It is 0 if that is more than 10 years away.
 	ChangesAtMs int64 `protobuf:"varint,8,opt,name=changes_at_ms,json=changesAtMs,proto3" json:"changes_at_ms,omitempty"`
 	// Human-readable descriptions of problems, such as dates that are about to run out.
-	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The imported dates. Unset if there has been no import.
+	Imported *ImportedDates `protobuf:"bytes,10,opt,name=imported,proto3" json:"imported,omitempty"`
+	// The definition as it was declared. Unset if there has been no import, because it then equals `definition`.
+	Declaration   *CalendarDefinition `protobuf:"bytes,11,opt,name=declaration,proto3" json:"declaration,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Calendar) Reset() {
 	*x = Calendar{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[4]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -399,7 +468,7 @@ func (x *Calendar) String() string {
 func (*Calendar) ProtoMessage() {}
 
 func (x *Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[4]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -412,7 +481,7 @@ func (x *Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Calendar.ProtoReflect.Descriptor instead.
 func (*Calendar) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{4}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Calendar) GetName() string {
@@ -478,6 +547,20 @@ func (x *Calendar) GetWarnings() []string {
 	return nil
 }
 
+func (x *Calendar) GetImported() *ImportedDates {
+	if x != nil {
+		return x.Imported
+	}
+	return nil
+}
+
+func (x *Calendar) GetDeclaration() *CalendarDefinition {
+	if x != nil {
+		return x.Declaration
+	}
+	return nil
+}
+
 // An uninterrupted time during which a calendar is open.
 type Opening struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -491,7 +574,7 @@ type Opening struct {
 
 func (x *Opening) Reset() {
 	*x = Opening{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[5]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -503,7 +586,7 @@ func (x *Opening) String() string {
 func (*Opening) ProtoMessage() {}
 
 func (x *Opening) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[5]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -516,7 +599,7 @@ func (x *Opening) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opening.ProtoReflect.Descriptor instead.
 func (*Opening) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{5}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Opening) GetStart() *DueTime {
@@ -551,7 +634,7 @@ type DeclareCalendarRequest struct {
 
 func (x *DeclareCalendarRequest) Reset() {
 	*x = DeclareCalendarRequest{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[6]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -563,7 +646,7 @@ func (x *DeclareCalendarRequest) String() string {
 func (*DeclareCalendarRequest) ProtoMessage() {}
 
 func (x *DeclareCalendarRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[6]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -576,7 +659,7 @@ func (x *DeclareCalendarRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareCalendarRequest.ProtoReflect.Descriptor instead.
 func (*DeclareCalendarRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{6}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeclareCalendarRequest) GetCalendar() string {
@@ -617,7 +700,7 @@ type DeclareCalendarResponse struct {
 
 func (x *DeclareCalendarResponse) Reset() {
 	*x = DeclareCalendarResponse{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[7]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +712,7 @@ func (x *DeclareCalendarResponse) String() string {
 func (*DeclareCalendarResponse) ProtoMessage() {}
 
 func (x *DeclareCalendarResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[7]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +725,7 @@ func (x *DeclareCalendarResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeclareCalendarResponse.ProtoReflect.Descriptor instead.
 func (*DeclareCalendarResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{7}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeclareCalendarResponse) GetCreated() bool {
@@ -673,6 +756,107 @@ func (x *DeclareCalendarResponse) GetSuperseded() bool {
 	return false
 }
 
+// Request message for `Calendars.ImportDates`.
+type ImportDatesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the calendar.
+	Calendar string `protobuf:"bytes,1,opt,name=calendar,proto3" json:"calendar,omitempty"`
+	// All imported dates that the calendar should have. Their `version` must be higher than that of `Calendar.imported`.
+	Imported      *ImportedDates `protobuf:"bytes,2,opt,name=imported,proto3" json:"imported,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportDatesRequest) Reset() {
+	*x = ImportDatesRequest{}
+	mi := &file_dwell_v1_calendars_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportDatesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportDatesRequest) ProtoMessage() {}
+
+func (x *ImportDatesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_calendars_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportDatesRequest.ProtoReflect.Descriptor instead.
+func (*ImportDatesRequest) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ImportDatesRequest) GetCalendar() string {
+	if x != nil {
+		return x.Calendar
+	}
+	return ""
+}
+
+func (x *ImportDatesRequest) GetImported() *ImportedDates {
+	if x != nil {
+		return x.Imported
+	}
+	return nil
+}
+
+// Response message for `Calendars.ImportDates`.
+type ImportDatesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The problems of the resulting definition. See `Calendar.warnings`.
+	Warnings      []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportDatesResponse) Reset() {
+	*x = ImportDatesResponse{}
+	mi := &file_dwell_v1_calendars_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportDatesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportDatesResponse) ProtoMessage() {}
+
+func (x *ImportDatesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_calendars_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportDatesResponse.ProtoReflect.Descriptor instead.
+func (*ImportDatesResponse) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ImportDatesResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // Request message for `Calendars.DeleteCalendar`.
 type DeleteCalendarRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -684,7 +868,7 @@ type DeleteCalendarRequest struct {
 
 func (x *DeleteCalendarRequest) Reset() {
 	*x = DeleteCalendarRequest{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[8]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +880,7 @@ func (x *DeleteCalendarRequest) String() string {
 func (*DeleteCalendarRequest) ProtoMessage() {}
 
 func (x *DeleteCalendarRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[8]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +893,7 @@ func (x *DeleteCalendarRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCalendarRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCalendarRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{8}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeleteCalendarRequest) GetCalendar() string {
@@ -728,7 +912,7 @@ type DeleteCalendarResponse struct {
 
 func (x *DeleteCalendarResponse) Reset() {
 	*x = DeleteCalendarResponse{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[9]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +924,7 @@ func (x *DeleteCalendarResponse) String() string {
 func (*DeleteCalendarResponse) ProtoMessage() {}
 
 func (x *DeleteCalendarResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[9]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +937,7 @@ func (x *DeleteCalendarResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCalendarResponse.ProtoReflect.Descriptor instead.
 func (*DeleteCalendarResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{9}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{12}
 }
 
 // Request message for `Calendars.GetCalendar`.
@@ -767,7 +951,7 @@ type GetCalendarRequest struct {
 
 func (x *GetCalendarRequest) Reset() {
 	*x = GetCalendarRequest{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[10]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +963,7 @@ func (x *GetCalendarRequest) String() string {
 func (*GetCalendarRequest) ProtoMessage() {}
 
 func (x *GetCalendarRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[10]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +976,7 @@ func (x *GetCalendarRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCalendarRequest.ProtoReflect.Descriptor instead.
 func (*GetCalendarRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{10}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetCalendarRequest) GetCalendar() string {
@@ -817,7 +1001,7 @@ type GetCalendarResponse struct {
 
 func (x *GetCalendarResponse) Reset() {
 	*x = GetCalendarResponse{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[11]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -829,7 +1013,7 @@ func (x *GetCalendarResponse) String() string {
 func (*GetCalendarResponse) ProtoMessage() {}
 
 func (x *GetCalendarResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[11]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -842,7 +1026,7 @@ func (x *GetCalendarResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCalendarResponse.ProtoReflect.Descriptor instead.
 func (*GetCalendarResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{11}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetCalendarResponse) GetCalendar() *Calendar {
@@ -882,7 +1066,7 @@ type ListCalendarsRequest struct {
 
 func (x *ListCalendarsRequest) Reset() {
 	*x = ListCalendarsRequest{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[12]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -894,7 +1078,7 @@ func (x *ListCalendarsRequest) String() string {
 func (*ListCalendarsRequest) ProtoMessage() {}
 
 func (x *ListCalendarsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[12]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -907,7 +1091,7 @@ func (x *ListCalendarsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCalendarsRequest.ProtoReflect.Descriptor instead.
 func (*ListCalendarsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListCalendarsRequest) GetPrefix() string {
@@ -944,7 +1128,7 @@ type ListCalendarsResponse struct {
 
 func (x *ListCalendarsResponse) Reset() {
 	*x = ListCalendarsResponse{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[13]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1140,7 @@ func (x *ListCalendarsResponse) String() string {
 func (*ListCalendarsResponse) ProtoMessage() {}
 
 func (x *ListCalendarsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[13]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1153,7 @@ func (x *ListCalendarsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCalendarsResponse.ProtoReflect.Descriptor instead.
 func (*ListCalendarsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListCalendarsResponse) GetCalendars() []*Calendar {
@@ -1009,7 +1193,7 @@ type PreviewCalendarRequest struct {
 
 func (x *PreviewCalendarRequest) Reset() {
 	*x = PreviewCalendarRequest{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[14]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1021,7 +1205,7 @@ func (x *PreviewCalendarRequest) String() string {
 func (*PreviewCalendarRequest) ProtoMessage() {}
 
 func (x *PreviewCalendarRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[14]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1034,7 +1218,7 @@ func (x *PreviewCalendarRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewCalendarRequest.ProtoReflect.Descriptor instead.
 func (*PreviewCalendarRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PreviewCalendarRequest) GetCalendar() string {
@@ -1108,7 +1292,7 @@ type PreviewCalendarResponse struct {
 
 func (x *PreviewCalendarResponse) Reset() {
 	*x = PreviewCalendarResponse{}
-	mi := &file_dwell_v1_calendars_proto_msgTypes[15]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1304,7 @@ func (x *PreviewCalendarResponse) String() string {
 func (*PreviewCalendarResponse) ProtoMessage() {}
 
 func (x *PreviewCalendarResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_calendars_proto_msgTypes[15]
+	mi := &file_dwell_v1_calendars_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1317,7 @@ func (x *PreviewCalendarResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewCalendarResponse.ProtoReflect.Descriptor instead.
 func (*PreviewCalendarResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_calendars_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PreviewCalendarResponse) GetTimeZone() string {
@@ -1199,7 +1383,11 @@ const file_dwell_v1_calendars_proto_rawDesc = "" +
 	"\n" +
 	"DatePeriod\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x02 \x01(\tR\x03end\"\xa8\x02\n" +
+	"\x03end\x18\x02 \x01(\tR\x03end\"\x80\x01\n" +
+	"\rImportedDates\x12)\n" +
+	"\x05dates\x18\x01 \x03(\v2\x13.dwell.v1.DateEntryR\x05dates\x12*\n" +
+	"\x11last_year_covered\x18\x02 \x01(\rR\x0flastYearCovered\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\rR\aversion\"\x9d\x03\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12<\n" +
 	"\n" +
@@ -1211,7 +1399,10 @@ const file_dwell_v1_calendars_proto_rawDesc = "" +
 	"\rupdated_at_ms\x18\x06 \x01(\x03R\vupdatedAtMs\x12\x12\n" +
 	"\x04open\x18\a \x01(\bR\x04open\x12\"\n" +
 	"\rchanges_at_ms\x18\b \x01(\x03R\vchangesAtMs\x12\x1a\n" +
-	"\bwarnings\x18\t \x03(\tR\bwarnings\"W\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\x123\n" +
+	"\bimported\x18\n" +
+	" \x01(\v2\x17.dwell.v1.ImportedDatesR\bimported\x12>\n" +
+	"\vdeclaration\x18\v \x01(\v2\x1c.dwell.v1.CalendarDefinitionR\vdeclaration\"W\n" +
 	"\aOpening\x12'\n" +
 	"\x05start\x18\x01 \x01(\v2\x11.dwell.v1.DueTimeR\x05start\x12#\n" +
 	"\x03end\x18\x02 \x01(\v2\x11.dwell.v1.DueTimeR\x03end\"\x8c\x01\n" +
@@ -1227,7 +1418,12 @@ const file_dwell_v1_calendars_proto_rawDesc = "" +
 	"\aupdated\x18\x03 \x01(\bR\aupdated\x12\x1e\n" +
 	"\n" +
 	"superseded\x18\x04 \x01(\bR\n" +
-	"superseded\"3\n" +
+	"superseded\"e\n" +
+	"\x12ImportDatesRequest\x12\x1a\n" +
+	"\bcalendar\x18\x01 \x01(\tR\bcalendar\x123\n" +
+	"\bimported\x18\x02 \x01(\v2\x17.dwell.v1.ImportedDatesR\bimported\"1\n" +
+	"\x13ImportDatesResponse\x12\x1a\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"3\n" +
 	"\x15DeleteCalendarRequest\x12\x1a\n" +
 	"\bcalendar\x18\x01 \x01(\tR\bcalendar\"\x18\n" +
 	"\x16DeleteCalendarResponse\"0\n" +
@@ -1273,9 +1469,10 @@ const file_dwell_v1_calendars_proto_rawDesc = "" +
 	"\x10WEEKDAY_THURSDAY\x10\x04\x12\x12\n" +
 	"\x0eWEEKDAY_FRIDAY\x10\x05\x12\x14\n" +
 	"\x10WEEKDAY_SATURDAY\x10\x06\x12\x12\n" +
-	"\x0eWEEKDAY_SUNDAY\x10\a2\xae\x03\n" +
+	"\x0eWEEKDAY_SUNDAY\x10\a2\xfa\x03\n" +
 	"\tCalendars\x12V\n" +
-	"\x0fDeclareCalendar\x12 .dwell.v1.DeclareCalendarRequest\x1a!.dwell.v1.DeclareCalendarResponse\x12S\n" +
+	"\x0fDeclareCalendar\x12 .dwell.v1.DeclareCalendarRequest\x1a!.dwell.v1.DeclareCalendarResponse\x12J\n" +
+	"\vImportDates\x12\x1c.dwell.v1.ImportDatesRequest\x1a\x1d.dwell.v1.ImportDatesResponse\x12S\n" +
 	"\x0eDeleteCalendar\x12\x1f.dwell.v1.DeleteCalendarRequest\x1a .dwell.v1.DeleteCalendarResponse\x12J\n" +
 	"\vGetCalendar\x12\x1c.dwell.v1.GetCalendarRequest\x1a\x1d.dwell.v1.GetCalendarResponse\x12P\n" +
 	"\rListCalendars\x12\x1e.dwell.v1.ListCalendarsRequest\x1a\x1f.dwell.v1.ListCalendarsResponse\x12V\n" +
@@ -1295,57 +1492,66 @@ func file_dwell_v1_calendars_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_calendars_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_dwell_v1_calendars_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_dwell_v1_calendars_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_dwell_v1_calendars_proto_goTypes = []any{
 	(Weekday)(0),                    // 0: dwell.v1.Weekday
 	(*CalendarDefinition)(nil),      // 1: dwell.v1.CalendarDefinition
 	(*WeeklyPeriod)(nil),            // 2: dwell.v1.WeeklyPeriod
 	(*DateEntry)(nil),               // 3: dwell.v1.DateEntry
 	(*DatePeriod)(nil),              // 4: dwell.v1.DatePeriod
-	(*Calendar)(nil),                // 5: dwell.v1.Calendar
-	(*Opening)(nil),                 // 6: dwell.v1.Opening
-	(*DeclareCalendarRequest)(nil),  // 7: dwell.v1.DeclareCalendarRequest
-	(*DeclareCalendarResponse)(nil), // 8: dwell.v1.DeclareCalendarResponse
-	(*DeleteCalendarRequest)(nil),   // 9: dwell.v1.DeleteCalendarRequest
-	(*DeleteCalendarResponse)(nil),  // 10: dwell.v1.DeleteCalendarResponse
-	(*GetCalendarRequest)(nil),      // 11: dwell.v1.GetCalendarRequest
-	(*GetCalendarResponse)(nil),     // 12: dwell.v1.GetCalendarResponse
-	(*ListCalendarsRequest)(nil),    // 13: dwell.v1.ListCalendarsRequest
-	(*ListCalendarsResponse)(nil),   // 14: dwell.v1.ListCalendarsResponse
-	(*PreviewCalendarRequest)(nil),  // 15: dwell.v1.PreviewCalendarRequest
-	(*PreviewCalendarResponse)(nil), // 16: dwell.v1.PreviewCalendarResponse
-	(*DueTime)(nil),                 // 17: dwell.v1.DueTime
+	(*ImportedDates)(nil),           // 5: dwell.v1.ImportedDates
+	(*Calendar)(nil),                // 6: dwell.v1.Calendar
+	(*Opening)(nil),                 // 7: dwell.v1.Opening
+	(*DeclareCalendarRequest)(nil),  // 8: dwell.v1.DeclareCalendarRequest
+	(*DeclareCalendarResponse)(nil), // 9: dwell.v1.DeclareCalendarResponse
+	(*ImportDatesRequest)(nil),      // 10: dwell.v1.ImportDatesRequest
+	(*ImportDatesResponse)(nil),     // 11: dwell.v1.ImportDatesResponse
+	(*DeleteCalendarRequest)(nil),   // 12: dwell.v1.DeleteCalendarRequest
+	(*DeleteCalendarResponse)(nil),  // 13: dwell.v1.DeleteCalendarResponse
+	(*GetCalendarRequest)(nil),      // 14: dwell.v1.GetCalendarRequest
+	(*GetCalendarResponse)(nil),     // 15: dwell.v1.GetCalendarResponse
+	(*ListCalendarsRequest)(nil),    // 16: dwell.v1.ListCalendarsRequest
+	(*ListCalendarsResponse)(nil),   // 17: dwell.v1.ListCalendarsResponse
+	(*PreviewCalendarRequest)(nil),  // 18: dwell.v1.PreviewCalendarRequest
+	(*PreviewCalendarResponse)(nil), // 19: dwell.v1.PreviewCalendarResponse
+	(*DueTime)(nil),                 // 20: dwell.v1.DueTime
 }
 var file_dwell_v1_calendars_proto_depIdxs = []int32{
 	2,  // 0: dwell.v1.CalendarDefinition.weekly:type_name -> dwell.v1.WeeklyPeriod
 	3,  // 1: dwell.v1.CalendarDefinition.dates:type_name -> dwell.v1.DateEntry
 	0,  // 2: dwell.v1.WeeklyPeriod.days:type_name -> dwell.v1.Weekday
 	4,  // 3: dwell.v1.DateEntry.periods:type_name -> dwell.v1.DatePeriod
-	1,  // 4: dwell.v1.Calendar.definition:type_name -> dwell.v1.CalendarDefinition
-	17, // 5: dwell.v1.Opening.start:type_name -> dwell.v1.DueTime
-	17, // 6: dwell.v1.Opening.end:type_name -> dwell.v1.DueTime
-	1,  // 7: dwell.v1.DeclareCalendarRequest.definition:type_name -> dwell.v1.CalendarDefinition
-	5,  // 8: dwell.v1.GetCalendarResponse.calendar:type_name -> dwell.v1.Calendar
-	5,  // 9: dwell.v1.ListCalendarsResponse.calendars:type_name -> dwell.v1.Calendar
-	1,  // 10: dwell.v1.PreviewCalendarRequest.definition:type_name -> dwell.v1.CalendarDefinition
-	6,  // 11: dwell.v1.PreviewCalendarResponse.openings:type_name -> dwell.v1.Opening
-	17, // 12: dwell.v1.PreviewCalendarResponse.due:type_name -> dwell.v1.DueTime
-	1,  // 13: dwell.v1.PreviewCalendarResponse.definition:type_name -> dwell.v1.CalendarDefinition
-	7,  // 14: dwell.v1.Calendars.DeclareCalendar:input_type -> dwell.v1.DeclareCalendarRequest
-	9,  // 15: dwell.v1.Calendars.DeleteCalendar:input_type -> dwell.v1.DeleteCalendarRequest
-	11, // 16: dwell.v1.Calendars.GetCalendar:input_type -> dwell.v1.GetCalendarRequest
-	13, // 17: dwell.v1.Calendars.ListCalendars:input_type -> dwell.v1.ListCalendarsRequest
-	15, // 18: dwell.v1.Calendars.PreviewCalendar:input_type -> dwell.v1.PreviewCalendarRequest
-	8,  // 19: dwell.v1.Calendars.DeclareCalendar:output_type -> dwell.v1.DeclareCalendarResponse
-	10, // 20: dwell.v1.Calendars.DeleteCalendar:output_type -> dwell.v1.DeleteCalendarResponse
-	12, // 21: dwell.v1.Calendars.GetCalendar:output_type -> dwell.v1.GetCalendarResponse
-	14, // 22: dwell.v1.Calendars.ListCalendars:output_type -> dwell.v1.ListCalendarsResponse
-	16, // 23: dwell.v1.Calendars.PreviewCalendar:output_type -> dwell.v1.PreviewCalendarResponse
-	19, // [19:24] is the sub-list for method output_type
-	14, // [14:19] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	3,  // 4: dwell.v1.ImportedDates.dates:type_name -> dwell.v1.DateEntry
+	1,  // 5: dwell.v1.Calendar.definition:type_name -> dwell.v1.CalendarDefinition
+	5,  // 6: dwell.v1.Calendar.imported:type_name -> dwell.v1.ImportedDates
+	1,  // 7: dwell.v1.Calendar.declaration:type_name -> dwell.v1.CalendarDefinition
+	20, // 8: dwell.v1.Opening.start:type_name -> dwell.v1.DueTime
+	20, // 9: dwell.v1.Opening.end:type_name -> dwell.v1.DueTime
+	1,  // 10: dwell.v1.DeclareCalendarRequest.definition:type_name -> dwell.v1.CalendarDefinition
+	5,  // 11: dwell.v1.ImportDatesRequest.imported:type_name -> dwell.v1.ImportedDates
+	6,  // 12: dwell.v1.GetCalendarResponse.calendar:type_name -> dwell.v1.Calendar
+	6,  // 13: dwell.v1.ListCalendarsResponse.calendars:type_name -> dwell.v1.Calendar
+	1,  // 14: dwell.v1.PreviewCalendarRequest.definition:type_name -> dwell.v1.CalendarDefinition
+	7,  // 15: dwell.v1.PreviewCalendarResponse.openings:type_name -> dwell.v1.Opening
+	20, // 16: dwell.v1.PreviewCalendarResponse.due:type_name -> dwell.v1.DueTime
+	1,  // 17: dwell.v1.PreviewCalendarResponse.definition:type_name -> dwell.v1.CalendarDefinition
+	8,  // 18: dwell.v1.Calendars.DeclareCalendar:input_type -> dwell.v1.DeclareCalendarRequest
+	10, // 19: dwell.v1.Calendars.ImportDates:input_type -> dwell.v1.ImportDatesRequest
+	12, // 20: dwell.v1.Calendars.DeleteCalendar:input_type -> dwell.v1.DeleteCalendarRequest
+	14, // 21: dwell.v1.Calendars.GetCalendar:input_type -> dwell.v1.GetCalendarRequest
+	16, // 22: dwell.v1.Calendars.ListCalendars:input_type -> dwell.v1.ListCalendarsRequest
+	18, // 23: dwell.v1.Calendars.PreviewCalendar:input_type -> dwell.v1.PreviewCalendarRequest
+	9,  // 24: dwell.v1.Calendars.DeclareCalendar:output_type -> dwell.v1.DeclareCalendarResponse
+	11, // 25: dwell.v1.Calendars.ImportDates:output_type -> dwell.v1.ImportDatesResponse
+	13, // 26: dwell.v1.Calendars.DeleteCalendar:output_type -> dwell.v1.DeleteCalendarResponse
+	15, // 27: dwell.v1.Calendars.GetCalendar:output_type -> dwell.v1.GetCalendarResponse
+	17, // 28: dwell.v1.Calendars.ListCalendars:output_type -> dwell.v1.ListCalendarsResponse
+	19, // 29: dwell.v1.Calendars.PreviewCalendar:output_type -> dwell.v1.PreviewCalendarResponse
+	24, // [24:30] is the sub-list for method output_type
+	18, // [18:24] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_calendars_proto_init() }
@@ -1354,14 +1560,14 @@ func file_dwell_v1_calendars_proto_init() {
 		return
 	}
 	file_dwell_v1_schedules_proto_init()
-	file_dwell_v1_calendars_proto_msgTypes[14].OneofWrappers = []any{}
+	file_dwell_v1_calendars_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_calendars_proto_rawDesc), len(file_dwell_v1_calendars_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Calendars_DeclareCalendar_FullMethodName = "/dwell.v1.Calendars/DeclareCalendar"
+	Calendars_ImportDates_FullMethodName     = "/dwell.v1.Calendars/ImportDates"
 	Calendars_DeleteCalendar_FullMethodName  = "/dwell.v1.Calendars/DeleteCalendar"
 	Calendars_GetCalendar_FullMethodName     = "/dwell.v1.Calendars/GetCalendar"
 	Calendars_ListCalendars_FullMethodName   = "/dwell.v1.Calendars/ListCalendars"
@@ -49,6 +50,15 @@ type CalendarsClient interface {
 	// - `INVALID_ARGUMENT`: The name or definition is invalid.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 1,000 calendars.
 	DeclareCalendar(ctx context.Context, in *DeclareCalendarRequest, opts ...grpc.CallOption) (*DeclareCalendarResponse, error)
+	// Replaces a calendar's imported dates, such as the public holidays of an iCalendar file. They apply in addition to the
+	// declared dates, and no declaration changes them.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The calendar does not exist.
+	// - `ALREADY_EXISTS`: The calendar has other imported dates with this version or a higher one.
+	// - `INVALID_ARGUMENT`: A date is invalid, or the calendar would have more than 2,000.
+	ImportDates(ctx context.Context, in *ImportDatesRequest, opts ...grpc.CallOption) (*ImportDatesResponse, error)
 	// Deletes a calendar. Messages that were published with it keep their due times.
 	//
 	// Errors:
@@ -86,6 +96,16 @@ func (c *calendarsClient) DeclareCalendar(ctx context.Context, in *DeclareCalend
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeclareCalendarResponse)
 	err := c.cc.Invoke(ctx, Calendars_DeclareCalendar_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *calendarsClient) ImportDates(ctx context.Context, in *ImportDatesRequest, opts ...grpc.CallOption) (*ImportDatesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImportDatesResponse)
+	err := c.cc.Invoke(ctx, Calendars_ImportDates_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -153,6 +173,15 @@ type CalendarsServer interface {
 	// - `INVALID_ARGUMENT`: The name or definition is invalid.
 	// - `RESOURCE_EXHAUSTED`: The namespace already has 1,000 calendars.
 	DeclareCalendar(context.Context, *DeclareCalendarRequest) (*DeclareCalendarResponse, error)
+	// Replaces a calendar's imported dates, such as the public holidays of an iCalendar file. They apply in addition to the
+	// declared dates, and no declaration changes them.
+	//
+	// Errors:
+	//
+	// - `NOT_FOUND`: The calendar does not exist.
+	// - `ALREADY_EXISTS`: The calendar has other imported dates with this version or a higher one.
+	// - `INVALID_ARGUMENT`: A date is invalid, or the calendar would have more than 2,000.
+	ImportDates(context.Context, *ImportDatesRequest) (*ImportDatesResponse, error)
 	// Deletes a calendar. Messages that were published with it keep their due times.
 	//
 	// Errors:
@@ -188,6 +217,9 @@ type UnimplementedCalendarsServer struct{}
 
 func (UnimplementedCalendarsServer) DeclareCalendar(context.Context, *DeclareCalendarRequest) (*DeclareCalendarResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeclareCalendar not implemented")
+}
+func (UnimplementedCalendarsServer) ImportDates(context.Context, *ImportDatesRequest) (*ImportDatesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ImportDates not implemented")
 }
 func (UnimplementedCalendarsServer) DeleteCalendar(context.Context, *DeleteCalendarRequest) (*DeleteCalendarResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteCalendar not implemented")
@@ -236,6 +268,24 @@ func _Calendars_DeclareCalendar_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CalendarsServer).DeclareCalendar(ctx, req.(*DeclareCalendarRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Calendars_ImportDates_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ImportDatesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CalendarsServer).ImportDates(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Calendars_ImportDates_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CalendarsServer).ImportDates(ctx, req.(*ImportDatesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -322,6 +372,10 @@ var Calendars_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeclareCalendar",
 			Handler:    _Calendars_DeclareCalendar_Handler,
+		},
+		{
+			MethodName: "ImportDates",
+			Handler:    _Calendars_ImportDates_Handler,
 		},
 		{
 			MethodName: "DeleteCalendar",

@@ -39,7 +39,8 @@ async fn a_calendar_changes_with_its_version_and_is_deleted_once_unused() {
     assert!(shell.run_ok(&with_dates).await.contains("already exists"));
     shell.run_failing(OFFICE, "--version").await;
 
-    let changed = format!("{OFFICE} --date 2020-12-24=9:00-12:00 --keep-dates --version 1");
+    let changed =
+        format!("{OFFICE} --date 2020-12-24=9:00-12:00 --closed 2020-12-25 --last-year-covered 2020 --version 1");
     assert_eq!(shell.query(&changed).await[0]["updated"], true);
     assert_eq!(shell.query(&with_dates).await[0]["superseded"], true);
 
@@ -50,8 +51,6 @@ async fn a_calendar_changes_with_its_version_and_is_deleted_once_unused() {
     }
     assert_eq!(shell.query("calendar list").await[0]["name"], "office");
     shell.run_failing("calendar describe ofice", "did you mean `office`?").await;
-
-    assert!(shell.run_ok(&format!("{OFFICE} --version 2")).await.contains("warning: removed 2 dates"));
 
     shell.run_failing("calendar delete office", "dwell calendar describe").await;
     shell.run_ok("queue delete calls").await;
@@ -98,9 +97,10 @@ async fn a_holiday_file_is_previewed_without_a_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_import_adds_holidays_and_working_days_once() {
+async fn an_import_adds_holidays_and_working_days_that_outlive_declarations() {
     let (_cluster, shell) = start().await;
-    shell.run_ok(&format!("{OFFICE} --closed 2027-06-01")).await;
+    let declaration = format!("{OFFICE} --closed 2027-06-01");
+    shell.run_ok(&declaration).await;
     let file = holiday_file(&[
         "SUMMARY:Spring|DTSTART:20270208|DTEND:20270210|X-APPLE-SPECIAL-DAY:WORK-HOLIDAY",
         "SUMMARY:Spring|DTSTART:20270220|X-APPLE-SPECIAL-DAY:ALTERNATE-WORKDAY",
@@ -108,18 +108,18 @@ async fn an_import_adds_holidays_and_working_days_once() {
     let without_hours = format!("calendar import {} --calendar office --first-year 2027", file.path().display());
     shell.run_failing(&without_hours, "--working-hours").await;
 
-    // Each row has the options, and then `updated`, `version`, `added` and `removed`.
-    for (options, expected) in [
-        (" --dry-run", json!([false, 1, 3, 0])),
-        ("", json!([true, 1, 3, 0])),
-        ("", json!([false, 1, 0, 0])),
-        (" --replace", json!([true, 2, 0, 1])),
-    ] {
+    // Each row has the options, and then `updated` and `added`.
+    for (options, expected) in [(" --dry-run", json!([false, 3])), ("", json!([true, 3])), ("", json!([false, 0]))] {
         let result = shell.query(&format!("{without_hours} --working-hours 09:00-13:00{options}")).await.remove(0);
-        assert_eq!(json!([result["updated"], result["version"], result["added"], result["removed"]]), expected);
+        assert_eq!(json!([result["updated"], result["added"]]), expected);
     }
 
+    assert!(shell.run_ok(&declaration).await.contains("already exists"));
+    assert_eq!(shell.query(&format!("{OFFICE} --version 1")).await[0]["updated"], true);
     let described = shell.run_ok("calendar describe office").await;
     assert!(described.lines().any(|row| row.contains("2027-02-20") && row.contains("09:00-13:00")), "{described}");
     assert!(described.contains("mon-fri=09:00-17:00") && !described.contains("2027-06-01  "), "{described}");
+
+    assert_eq!(shell.query("calendar import --calendar office --replace").await[0]["removed"], 3);
+    assert!(!shell.run_ok("calendar describe office").await.contains("2027-02-20"));
 }

@@ -295,40 +295,18 @@ fn a_calendar_is_compared_regardless_of_order_and_survives_an_export() {
     assert_eq!(namespace.changes(2, text.strip_prefix("name: shop\nversion: 2\n").unwrap(), true), [""; 0]);
 }
 
-/// Returns the namespace of [`OFFICE`] after `dwell calendar import`, which raises the calendar's version.
-fn office_with_imported_date() -> Namespace {
+#[test]
+fn imported_dates_are_no_difference_and_are_exported() {
     let mut namespace = Namespace::with(OFFICE);
     let office = namespace.state.calendars.get_mut("office").unwrap();
-    office.version = 2;
+    office.declaration = office.definition.clone();
+    let holiday = v1::DateEntry { date: "2027-12-25".to_owned(), ..Default::default() };
+    office.definition.as_mut().unwrap().dates.push(holiday);
 
-    let definition = office.definition.as_mut().unwrap();
-    definition.dates.push(v1::DateEntry { date: "2027-12-25".to_owned(), ..Default::default() });
-    definition.last_year_covered = 2027;
-    namespace
-}
-
-#[test]
-fn imported_dates_are_kept_unless_the_file_says_otherwise() {
-    let namespace = office_with_imported_date();
-    let plan = namespace.plan(3, &OFFICE.replace("17:00", "18:00"), true).unwrap().unwrap();
-    let Change::Declare(Object::Calendar { definition, .. }, Action::Update(_)) = &plan.steps[0].change else {
-        panic!("{plan:?}")
-    };
-    assert_eq!((definition.dates.len(), definition.last_year_covered), (2, 2027));
-    assert!(plan.warnings[0].contains("keeps 1 date that the file does not list, such as 2027-12-25"), "{plan:?}");
-
-    let keeping = |keep: bool| OFFICE.replace("    dates:", &format!("    keep_dates: {keep}\n    dates:"));
-    assert!(namespace.plan(3, &keeping(true), true).unwrap().unwrap().warnings.is_empty());
-    assert!(namespace.changes(3, &keeping(false), true)[0].contains(r#"dates: without {"date":"2027-12-25""#));
-}
-
-#[test]
-fn the_version_that_an_import_takes_neither_fails_a_repetition_nor_hides_a_change() {
-    let namespace = office_with_imported_date();
-    assert_eq!(namespace.changes(1, OFFICE, true), [""; 0]);
-
+    assert_eq!(namespace.changes(2, OFFICE, true), [""; 0]);
     let changes = namespace.changes(2, &OFFICE.replace("17:00", "18:00"), true);
-    assert!(changes[0].contains("raise the file's `version` above 2"), "{changes:?}");
+    assert!(changes[0].contains("18:00") && !changes[0].contains("2027-12-25"), "{changes:?}");
+    assert!(snapshot::write(namespace.state.clone(), "shop", 0, now()).unwrap().text.contains("2027-12-25"));
 }
 
 #[test]

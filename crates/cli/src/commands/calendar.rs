@@ -8,7 +8,6 @@ mod preview;
 mod import;
 
 use clap::{Args, Subcommand};
-use dwell_client::ErrorReason;
 use serde_json::json;
 
 use self::definition::DefinitionArguments;
@@ -20,7 +19,7 @@ pub enum CalendarCommand {
     /// Create a calendar
     ///
     /// Succeeds if the calendar already exists with the same definition. To change it, pass a higher --version. That
-    /// replaces the whole definition, including imported dates, unless you pass --keep-dates.
+    /// replaces the whole definition. Imported dates stay, and a declared date takes precedence over an imported one.
     ///
     /// A change applies to queues and to future firings of schedules. Published messages keep their due times.
     #[command(visible_alias = "create")]
@@ -30,8 +29,8 @@ pub enum CalendarCommand {
     /// Most files also list observances that are not days off, so check the selection with --dry-run first. Recurring
     /// events are expanded ten years ahead. Cancelled events and those with a time of day are skipped.
     ///
-    /// The file's dates replace the calendar's entries for the same dates. If that changes the calendar, its version
-    /// rises by one.
+    /// The file's dates are added to those of earlier imports. They are kept apart from the calendar's declaration, so
+    /// no declaration conflicts with them or removes them.
     #[command(after_help = import::PATTERN_HELP)]
     Import(import::ImportArguments),
     /// Show the next openings of a calendar, and when a delayed message would be due
@@ -74,9 +73,6 @@ pub struct DeclareArguments {
     /// Version of this declaration; a higher one than the calendar's updates it, and a lower one changes nothing
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     version: u32,
-    /// Keep the calendar's other dates, such as imported holidays, and its last year covered
-    #[arg(long)]
-    keep_dates: bool,
 }
 
 pub async fn run(global: &GlobalArguments, command: CalendarCommand) -> anyhow::Result<()> {
@@ -101,27 +97,7 @@ pub async fn run(global: &GlobalArguments, command: CalendarCommand) -> anyhow::
 }
 
 async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyhow::Result<()> {
-    let client = global.client()?;
-    let calendar = &arguments.calendar;
-    let mut definition = arguments.definition.definition();
-
-    let current = match client.get_calendar(calendar).await {
-        Ok(report) => report.calendar.and_then(|calendar| calendar.definition),
-        Err(error) if error.reason() == Some(ErrorReason::CalendarNotFound) => None,
-        Err(error) => return Err(error.into()),
-    };
-    let current = current.unwrap_or_default();
-
-    if arguments.keep_dates {
-        definition.dates = dates::merge(&current.dates, &definition.dates);
-        definition.last_year_covered = arguments.definition.last_year_covered.unwrap_or(current.last_year_covered);
-    }
-
-    let removed = dates::merge(&current.dates, &definition.dates).len() - definition.dates.len();
-    let mut declared = client.declare_calendar(calendar, definition, arguments.version).await?;
-    if declared.updated && removed > 0 {
-        let removed = output::plural(removed, "date");
-        declared.warnings.push(format!("removed {removed}; to keep imported holidays, pass --keep-dates"));
-    }
-    render::print_declared(global.output, calendar, &declared)
+    let DeclareArguments { calendar, definition, version } = arguments;
+    let declared = global.client()?.declare_calendar(&calendar, definition.definition(), version).await?;
+    render::print_declared(global.output, &calendar, &declared)
 }

@@ -156,9 +156,9 @@ pub const EXAMPLES: &[Example] = &[
     ("Define office hours", "dwell calendar declare office --time-zone Europe/Berlin --weekly mon-fri=09:00-17:00"),
     ("Keep the nights quiet", "dwell calendar declare daytime --weekly mon-sun=08:00-21:00"),
     (
-        "Add a break and a half day, and keep the imported holidays",
+        "Add a break and a half day",
         "dwell calendar declare office --time-zone Europe/Berlin --weekly mon-fri=09:00-17:00 \
-         --closed '2027-12-27..2027-12-30 Winter break' --date 2027-12-31=09:00-12:00 --keep-dates --version 2",
+         --closed '2027-12-27..2027-12-30 Winter break' --date 2027-12-31=09:00-12:00 --version 2",
     ),
     ("See which dates a holiday file has", "dwell calendar import holidays.ics --dry-run"),
     (

@@ -47,6 +47,23 @@ impl Client {
         Ok(Declared { created, warnings, updated, superseded, push_secret: None })
     }
 
+    /// Replaces a calendar's imported dates, which apply in addition to the declared ones and outlive declarations.
+    /// Returns the calendar's warnings. Requires the configure permission on its name.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the calendar does not exist.
+    /// - [`Error::AlreadyExists`] if it has other imported dates with this version or a higher one.
+    /// - [`Error::InvalidArgument`] if a date is invalid, or the calendar would have too many.
+    pub async fn import_dates(
+        &self,
+        calendar: impl Into<String>,
+        imported: v1::ImportedDates,
+    ) -> Result<Vec<String>, Error> {
+        let message = v1::ImportDatesRequest { calendar: calendar.into(), imported: Some(imported) };
+        Ok(self.core.call(Policy::DECLARE, message).await.result?.warnings)
+    }
+
     /// Deletes a calendar.
     ///
     /// # Errors

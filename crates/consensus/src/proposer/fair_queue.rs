@@ -284,7 +284,8 @@ impl Work {
             Command::MutateMatching(_)
             | Command::MoveMatching(_)
             | Command::FireSchedules(_)
-            | Command::DeclareCalendar(_) => Work::Step,
+            | Command::DeclareCalendar(_)
+            | Command::ImportDates(_) => Work::Step,
             Command::DeclareSchedule(declare) if !declare.definition.calendar.is_empty() => Work::Step,
             _ => Work::Plain,
         }

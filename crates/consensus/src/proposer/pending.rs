@@ -91,6 +91,7 @@ fn weight(command: &Command) -> usize {
         Command::MutateMatching(_) | Command::MoveMatching(_) => MUTATE_STEP_MAX * ITEM_WEIGHT,
         Command::DeclareSchedule(declare) => weight_of_messages(std::slice::from_ref(&declare.definition.message)),
         Command::DeclareCalendar(declare) => ITEM_WEIGHT + declare.definition.memory_bytes(),
+        Command::ImportDates(import) => ITEM_WEIGHT + import.imported.memory_bytes(),
         _ => ITEM_WEIGHT,
     }
 }

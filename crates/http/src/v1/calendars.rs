@@ -30,7 +30,10 @@ pub fn routes() -> OpenApiRouter<AppState> {
 #[derive(Serialize, ToSchema)]
 pub struct Calendar {
     name: String,
+    /// The hours and dates that apply, both declared and imported.
     definition: CalendarDefinition,
+    /// The definition as it was declared, if `dwell calendar import` has added dates to it.
+    declaration: Option<CalendarDefinition>,
     /// The highest version that the calendar was declared with.
     version: u32,
     /// True if the calendar is open now, in its own time zone.
@@ -50,6 +53,7 @@ impl From<v1::Calendar> for Calendar {
         Calendar {
             name: calendar.name,
             definition: calendar.definition.unwrap_or_default().into(),
+            declaration: calendar.declaration.map(Into::into),
             version: calendar.version,
             open: calendar.open,
             changes_at: Timestamp::nonzero(calendar.changes_at_ms),

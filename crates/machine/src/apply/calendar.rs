@@ -1,13 +1,15 @@
-//! Handlers that declare and delete calendars.
+//! Handlers that declare and delete calendars, and import their dates.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
-use super::error::ApplyResult;
+use super::error::{ApplyError, ApplyResult};
 use super::message::gate;
 use super::schedule;
 use super::step::Step;
 use crate::calendar::{Calendar, InvalidCalendar};
-use crate::command::{DeclareCalendar, DeleteCalendar};
+use crate::command::{DeclareCalendar, DeleteCalendar, ImportDates};
+use crate::limits::DATE_ENTRIES_MAX;
 use crate::record::CalendarRecord;
 use crate::refusal::Refusal;
 use crate::reply::{CalendarOutcome, Reply};
@@ -20,10 +22,9 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareCalendar) -> App
     let DeclareCalendar { calendar: name, mut definition, version, owner } = command;
     definition.normalize();
 
-    let existing = step.calendars.by_name().get(&name).cloned();
-    let before = existing.as_ref().map(|stored| &*stored.record);
-    if let Some(before) = before {
-        match (version.cmp(&before.version), before.definition.first_difference(&definition)) {
+    let before = step.calendars.by_name().get(&name).map(|stored| Arc::clone(&stored.record));
+    if let Some(before) = &before {
+        match (version.cmp(&before.version), before.declaration().first_difference(&definition)) {
             (Ordering::Greater, _) => {}
             (Ordering::Less, _) => {
                 return Ok(Reply::CalendarDeclared(CalendarOutcome::Superseded { version: before.version }));
@@ -35,25 +36,59 @@ pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareCalendar) -> App
         }
     }
 
-    let compiled = Calendar::new(&definition, step.tzdb.database())
-        .map_err(|InvalidCalendar { field, problem }| Refusal::BadCalendar { field, problem })?;
-    if before.is_some_and(|before| before.definition.time_zone != definition.time_zone) {
-        check_zone_change(step, &name)?;
+    let created_at_ms = before.as_ref().map_or(step.clock.now_ms(), |before| before.created_at_ms);
+    let mut record = CalendarRecord { name, version, owner, created_at_ms, ..CalendarRecord::default() };
+    record.define(definition, before.as_ref().and_then(|before| before.imported().cloned()));
+    put(step, record)?;
+    Ok(Reply::CalendarDeclared(if before.is_some() { CalendarOutcome::Updated } else { CalendarOutcome::Created }))
+}
+
+/// Replaces a calendar's imported dates. Repeating an import has no effect.
+#[cold]
+pub fn import(step: &mut Step<'_, impl Store>, command: ImportDates) -> ApplyResult {
+    let ImportDates { calendar, imported } = command;
+    let Some(stored) = step.calendars.by_name().get(&calendar) else {
+        return Err(Refusal::CalendarNotFound { calendar }.into());
+    };
+
+    let mut record = CalendarRecord::clone(&stored.record);
+    if record.imported() == Some(&imported) {
+        return Ok(Reply::Done);
+    }
+    let version = record.imported().map_or(0, |current| current.version);
+    if imported.version <= version {
+        return Err(Refusal::ImportSuperseded { calendar, version }.into());
     }
 
-    let updated_at_ms = step.clock.now_ms();
-    let created_at_ms = before.map_or(updated_at_ms, |before| before.created_at_ms);
-    let record = CalendarRecord { name: name.clone(), definition, version, owner, created_at_ms, updated_at_ms };
+    record.define(record.declaration().clone(), Some(imported));
+    put(step, record)?;
+    Ok(Reply::Done)
+}
+
+/// Checks and stores a new or changed calendar, and adjusts its queues and schedules.
+fn put(step: &mut Step<'_, impl Store>, mut record: CalendarRecord) -> Result<(), ApplyError> {
+    let name = record.name.clone();
+    let existing = step.calendars.by_name().get(&name).cloned();
+    let before = existing.as_ref().map(|stored| &*stored.record);
+
+    let entries = record.definition.dates.len();
+    if entries > DATE_ENTRIES_MAX && record.import.is_some() {
+        return Err(Refusal::TooManyCalendarDates { calendar: name, entries }.into());
+    }
+    let compiled = Calendar::new(&record.definition, step.tzdb.database())
+        .map_err(|InvalidCalendar { field, problem }| Refusal::BadCalendar { field, problem })?;
+    if before.is_some_and(|before| before.definition.time_zone != record.definition.time_zone) {
+        check_zone_change(step, &name)?;
+    }
     check_quotas(step, before, &record)?;
 
     let is_changed = before.is_some_and(|before| before.definition != record.definition);
+    record.updated_at_ms = step.clock.now_ms();
     step.calendars.put(step.store, step.quotas, record, compiled);
-    let Some(existing) = existing else { return Ok(Reply::CalendarDeclared(CalendarOutcome::Created)) };
-
-    if is_changed {
+    if let Some(existing) = existing.filter(|_| is_changed) {
         on_changed(step, &ChangedCalendars::from([(name, existing.compiled)]))?;
     }
-    Ok(Reply::CalendarDeclared(CalendarOutcome::Updated))
+    Ok(())
 }
 
 /// Checks that no schedule depends on a calendar's time zone. See [`crate::check_calendar_zone`].
@@ -66,7 +101,7 @@ fn check_zone_change(step: &Step<'_, impl Store>, calendar: &str) -> Result<(), 
     Ok(())
 }
 
-/// Checks that the declaring user has room for a calendar that replaces `before`.
+/// Checks that the owner has room for a calendar that replaces `before`.
 fn check_quotas(
     step: &mut Step<'_, impl Store>,
     before: Option<&CalendarRecord>,
@@ -78,8 +113,8 @@ fn check_quotas(
     }
 
     let own = before.filter(|before| before.owner == after.owner);
-    let bytes_before = own.map_or(0, |before| before.definition.memory_bytes());
-    step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, after.definition.memory_bytes())
+    let bytes_before = own.map_or(0, CalendarRecord::memory_bytes);
+    step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, after.memory_bytes())
 }
 
 /// Deletes a calendar that no queue or schedule names.

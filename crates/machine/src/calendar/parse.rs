@@ -62,22 +62,28 @@ pub fn rules(definition: &CalendarDefinition) -> Parsed<Rules> {
         return Err(invalid("weekly", "must have at least one period, or the calendar would stay closed for good"));
     }
     at_most("weekly", definition.weekly.len(), WEEKLY_PERIODS_MAX)?;
-    at_most("dates", definition.dates.len(), DATE_ENTRIES_MAX)?;
 
     let mut week = Week::default();
     for (index, period) in definition.weekly.iter().enumerate() {
         add_weekly(&mut week, period).map_err(|error| under("weekly", index, error))?;
     }
 
-    let mut dates = BTreeMap::new();
-    for (index, entry) in definition.dates.iter().enumerate() {
-        add_date(&mut dates, entry).map_err(|error| under("dates", index, error))?;
-    }
-
+    let dates = dates(&definition.dates)?;
     let working_dates = dates.iter().map(|(day, periods)| (*day, i64::from(!periods.is_empty())));
     let working_days = Tally::new(week.is_working_day.map(i64::from), working_dates);
     let open = Hours::new(week.periods, dates);
     Ok(Rules { closed: open.complement(), open, working_days, has_overnight_period: week.has_overnight_period })
+}
+
+/// Returns the periods of each date entry, by day.
+pub fn dates(entries: &[DateEntry]) -> Parsed<BTreeMap<i64, Periods>> {
+    at_most("dates", entries.len(), DATE_ENTRIES_MAX)?;
+
+    let mut dates = BTreeMap::new();
+    for (index, entry) in entries.iter().enumerate() {
+        add_date(&mut dates, entry).map_err(|error| under("dates", index, error))?;
+    }
+    Ok(dates)
 }
 
 /// Returns the number of days from 1970-01-01 to a date, or `None` if there is no such date.

@@ -1,5 +1,10 @@
 //! Commands for calendars.
 
+use std::collections::BTreeSet;
+
+/// The estimated memory use of a period or a date entry, with its compiled form.
+const ITEM_BYTES: usize = 256;
+
 /// A command that creates a calendar. If the calendar already exists, the outcome depends on `version`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeclareCalendar {
@@ -16,6 +21,31 @@ pub struct DeclareCalendar {
     /// The user who declares the calendar, or empty if authentication is disabled.
     #[prost(string, tag = "4")]
     pub owner: String,
+}
+
+/// A command that replaces a calendar's imported dates.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ImportDates {
+    /// The calendar's name.
+    #[prost(string, tag = "1")]
+    pub calendar: String,
+    /// The dates, with a higher version than the calendar's imported ones.
+    #[prost(message, required, tag = "2")]
+    pub imported: ImportedDates,
+}
+
+/// Dates that apply in addition to the declared ones, and that outlive declarations.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ImportedDates {
+    /// The dates that have other hours.
+    #[prost(message, repeated, tag = "1")]
+    pub dates: Vec<DateEntry>,
+    /// The last year for which `dates` is complete, or 0 if it never runs out.
+    #[prost(uint32, tag = "2")]
+    pub last_year_covered: u32,
+    /// The number of the import, from 1.
+    #[prost(uint32, tag = "3")]
+    pub version: u32,
 }
 
 /// A command that deletes a calendar, unless a queue or a schedule names it.
@@ -121,6 +151,19 @@ impl CalendarDefinition {
         self.dates.sort();
     }
 
+    /// Returns this declaration with the imported entries for all other dates, and the earlier last year covered.
+    pub fn with_imported(&self, imported: &ImportedDates) -> CalendarDefinition {
+        let declared: BTreeSet<&str> = self.dates.iter().map(|entry| entry.date.as_str()).collect();
+        let added = imported.dates.iter().filter(|entry| !declared.contains(entry.date.as_str()));
+        let years = [self.last_year_covered, imported.last_year_covered];
+
+        let mut definition = self.clone();
+        definition.dates.extend(added.cloned());
+        definition.last_year_covered = years.into_iter().filter(|year| *year != 0).min().unwrap_or(0);
+        definition.normalize();
+        definition
+    }
+
     /// Returns the name of the first field in which two normalized definitions differ.
     pub(crate) fn first_difference(&self, other: &CalendarDefinition) -> Option<&'static str> {
         let CalendarDefinition { time_zone, weekly, dates, last_year_covered } = self;
@@ -135,10 +178,17 @@ impl CalendarDefinition {
 
     /// Estimates the memory use of the definition and its compiled form in bytes, excluding the fixed overhead.
     pub fn memory_bytes(&self) -> usize {
-        const ITEM_BYTES: usize = 256;
-
-        let periods: usize = self.dates.iter().map(|entry| entry.periods.len()).sum();
-        let names: usize = self.dates.iter().map(|entry| entry.name.len()).sum();
-        (self.weekly.len() + self.dates.len() + periods) * ITEM_BYTES + names
+        self.weekly.len() * ITEM_BYTES + dates_bytes(&self.dates)
     }
+}
+
+impl ImportedDates {
+    /// Estimates the memory use in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        dates_bytes(&self.dates)
+    }
+}
+
+fn dates_bytes(dates: &[DateEntry]) -> usize {
+    dates.iter().map(|entry| (1 + entry.periods.len()) * ITEM_BYTES + entry.name.len()).sum()
 }

@@ -1,6 +1,6 @@
 //! The enum of all commands.
 
-use super::calendar::{DeclareCalendar, DeleteCalendar};
+use super::calendar::{DeclareCalendar, DeleteCalendar, ImportDates};
 use super::cluster::{AdvanceIds, Identify};
 use super::console_session::{ConsoleSession, EndConsoleSessions, TouchConsoleSessions};
 use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
@@ -156,6 +156,8 @@ pub enum Command {
     DeclareCalendar(Box<DeclareCalendar>),
     #[prost(message, tag = "131")]
     DeleteCalendar(DeleteCalendar),
+    #[prost(message, boxed, tag = "132")]
+    ImportDates(Box<ImportDates>),
 }
 
 /// A command that applies only if the queue that it names has a given ID. Otherwise, it is refused as if the queue did

@@ -151,7 +151,7 @@ impl Calendars {
     fn link(&mut self, quotas: &mut UserQuotas, record: CalendarRecord, compiled: Arc<Calendar>) {
         let owner = quotas.account(&record.owner);
         quotas.add(&owner, Resource::Calendars, 1);
-        quotas.add(&owner, Resource::DefinitionBytes, record.definition.memory_bytes());
+        quotas.add(&owner, Resource::DefinitionBytes, record.memory_bytes());
         self.0.insert(record.name.clone(), StoredCalendar { record: Arc::new(record), compiled });
     }
 
@@ -159,6 +159,6 @@ impl Calendars {
         let Some(StoredCalendar { record, .. }) = self.0.remove(name) else { return };
         let owner = quotas.account(&record.owner);
         quotas.remove(&owner, Resource::Calendars, 1);
-        quotas.remove(&owner, Resource::DefinitionBytes, record.definition.memory_bytes());
+        quotas.remove(&owner, Resource::DefinitionBytes, record.memory_bytes());
     }
 }

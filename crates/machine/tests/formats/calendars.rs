@@ -23,9 +23,12 @@ fn calendars_match_the_recorded_files() {
         }))
     };
     let delete = Command::DeleteCalendar(DeleteCalendar { calendar: "deleted".into() });
+    let holiday = DateEntry { date: "2027-12-25".into(), periods: Vec::new(), name: "Christmas Day".into() };
+    let imported = ImportedDates { dates: vec![holiday], last_year_covered: 2028, version: 1 };
+    let import = Command::ImportDates(Box::new(ImportDates { calendar: "office".into(), imported }));
     let log = vec![
         (START_MS, vec![declare("office", 0), declare("deleted", 0)]),
-        (START_MS + 1, vec![declare("office", 1), delete]),
+        (START_MS + 1, vec![import, declare("office", 1), delete]),
     ];
     check_log("calendars", log);
 }

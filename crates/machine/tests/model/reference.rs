@@ -386,7 +386,9 @@ impl Reference {
             Command::ReportOutbox(_) | Command::MarkOutboxAbsent(_) | Command::DeleteOutbox(_) => {
                 panic!("outboxes are tested separately")
             }
-            Command::DeclareCalendar(_) | Command::DeleteCalendar(_) => panic!("calendars are tested separately"),
+            Command::DeclareCalendar(_) | Command::ImportDates(_) | Command::DeleteCalendar(_) => {
+                panic!("calendars are tested separately")
+            }
             Command::DeclareFile(_) | Command::RecordFileObject(_) => panic!("files are tested separately"),
             Command::ResumeNamespace(_) => panic!("pauses are tested separately"),
             Command::SetStorageLimits(_) => panic!("storage limits are tested separately"),

@@ -97,6 +97,7 @@ operations! {
         };
         // Calendars. Anyone can use one, and so learn its hours, but a change moves other people's work.
         DeclareCalendarRequest => calendars.declare_calendar, Change, |it| vec![Configure(&it.calendar)];
+        ImportDatesRequest => calendars.import_dates, Change, |it| vec![Configure(&it.calendar)];
         DeleteCalendarRequest => calendars.delete_calendar, Change, |it| vec![Configure(&it.calendar)];
         GetCalendarRequest => calendars.get_calendar, Status, |_| vec![Admitted];
         ListCalendarsRequest => calendars.list_calendars, Status, |_| vec![Admitted];

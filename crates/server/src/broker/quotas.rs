@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Ack, Command, DeclareCalendar, DeclareSchedule, Growth, Machine, Publish, PublishMessage, Reply, scoped_to_user,
+    Ack, Command, DeclareCalendar, DeclareSchedule, Growth, ImportDates, Machine, Publish, PublishMessage, Reply,
+    scoped_to_user,
 };
 
 use crate::admission::principal::{Principal, fairness_key, on_behalf_of};
@@ -80,11 +81,16 @@ impl WriteAdmission {
             return Ok(());
         }
         let name = declare.calendar.clone();
-        let stored_bytes = move |machine: &Machine| Some(machine.calendar(&name)?.record.definition.memory_bytes());
+        let stored_bytes = move |machine: &Machine| Some(machine.calendar(&name)?.record.declaration().memory_bytes());
         if group.read(Consistency::Linearizable, stored_bytes).await? < Some(declare.definition.memory_bytes()) {
             self.watermarks.check(group)?;
         }
         Ok(())
+    }
+
+    /// Rejects an import while a watermark blocks publishes, unless it only removes dates.
+    pub(super) fn check_import(&self, import: &ImportDates) -> Result<(), Exhausted> {
+        if import.imported.dates.is_empty() { Ok(()) } else { self.watermarks.check(self.executor.group()) }
     }
 
     /// Rejects a move or retry while disk space is critically low. A moved message is stored twice until the next compaction.

@@ -35,7 +35,7 @@ mod users;
 mod time_zones;
 mod timeline;
 
-pub use calendars::{CalendarPreview, compiled_calendar, declare_calendar, preview_calendar};
+pub use calendars::{CalendarPreview, compiled_calendar, declare_calendar, import_dates, preview_calendar};
 pub use consume::{attach, demand, receive, set_credit};
 pub use error_groups::error_scan;
 pub use exchanges::{binding, declare_exchange};

@@ -403,6 +403,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::DeclareCalendarRequest { calendar: q(), ..Default::default() }.encode_to_vec(),
             "c",
         ),
+        ("Calendars/ImportDates", v1::ImportDatesRequest { calendar: q(), imported: None }.encode_to_vec(), "c"),
         ("Calendars/DeleteCalendar", v1::DeleteCalendarRequest { calendar: q() }.encode_to_vec(), "c"),
         ("Calendars/GetCalendar", list(), ""),
         ("Calendars/ListCalendars", list(), ""),

@@ -25,7 +25,7 @@ pub struct DefinitionArguments {
     date: Vec<Dates>,
     /// Last year for which the dates are complete; the calendar has a warning from 90 days before it ends
     #[arg(long, value_name = "YEAR")]
-    pub last_year_covered: Option<u32>,
+    last_year_covered: Option<u32>,
 }
 
 impl DefinitionArguments {

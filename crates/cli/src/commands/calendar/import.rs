@@ -1,5 +1,6 @@
 //! `dwell calendar import`: adds the dates of a holiday file to a calendar.
 
+mod coverage;
 mod entries;
 mod summary;
 
@@ -8,9 +9,9 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use clap::{Args, value_parser};
-use dwell_client::{CalendarDefinition, Client, PreviewCalendarRequest};
+use dwell_client::{Calendar, CalendarDefinition, Client, DateEntry, ImportedDates, PreviewCalendarRequest};
 use dwell_holidays::{FILE_BYTES_MAX, Holidays, Pattern, Selection};
 use jiff::Timestamp;
 use jiff::tz::Offset;
@@ -31,8 +32,8 @@ Patterns:
 #[derive(Debug, Args)]
 pub struct ImportArguments {
     /// iCalendar file
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "replace")]
+    file: Option<PathBuf>,
     /// Calendar to change, which must exist
     #[arg(long, value_name = "NAME", required_unless_present = "dry_run")]
     calendar: Option<String>,
@@ -54,10 +55,10 @@ pub struct ImportArguments {
     /// First year to import [default: the current year]
     #[arg(long, value_name = "YEAR", value_parser = value_parser!(i16).range(1970..=9999))]
     first_year: Option<i16>,
-    /// Last year for which the calendar's dates are complete [default: the last year that the file covers]
+    /// Last year for which the imported dates are complete [default: the last year that all files cover]
     #[arg(long, value_name = "YEAR")]
     last_year_covered: Option<u32>,
-    /// Remove all other dates from the calendar
+    /// Remove the dates of earlier imports; without a file, do only that
     #[arg(long, requires = "calendar")]
     replace: bool,
 }
@@ -66,21 +67,43 @@ pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow
     let first_year = arguments.first_year.map_or_else(current_year, Ok)?;
     let selection =
         Selection { include: arguments.include, exclude: arguments.exclude, working_days: arguments.working_day };
-    let holidays = read(&arguments.file, &selection, first_year)
-        .with_context(|| format!("cannot import {}", arguments.file.display()))?;
+    let mut summary = Summary { dry_run: arguments.dry_run, ..Summary::default() };
+    if let Some(file) = &arguments.file {
+        let holidays =
+            read(file, &selection, first_year).with_context(|| format!("cannot import {}", file.display()))?;
+        summary.last_year_covered = entries::last_year(&holidays, first_year)?;
+        summary.dates = entries::of(&holidays.days, arguments.working_hours.as_ref())?;
+        summary.skipped = holidays.skipped;
+    }
 
-    let last_year = entries::last_year(&holidays, first_year)?;
-    let mut summary = Summary {
-        dates: entries::of(&holidays.days, arguments.working_hours.as_ref())?,
-        skipped: holidays.skipped,
-        last_year_covered: arguments.last_year_covered.unwrap_or(last_year),
-        dry_run: arguments.dry_run,
-        change: None,
+    let Some(calendar) = arguments.calendar else {
+        summary.last_year_covered = arguments.last_year_covered.unwrap_or(summary.last_year_covered);
+        return summary.print(global.output);
     };
 
-    if let Some(calendar) = arguments.calendar {
-        summary.change = Some(update(&global.client()?, calendar, &summary, arguments.replace).await?);
-    }
+    let client = global.client()?;
+    let stored = client.get_calendar(&calendar).await?.calendar.unwrap_or_default();
+    let current = stored.imported.clone().unwrap_or_default();
+    let kept = if arguments.replace { ImportedDates::default() } else { current.clone() };
+    let imported = ImportedDates {
+        dates: dates::merge(&kept.dates, &summary.dates),
+        last_year_covered: arguments
+            .last_year_covered
+            .unwrap_or_else(|| coverage::last_year(&kept, &summary.dates, summary.last_year_covered)),
+        version: current.version,
+    };
+
+    summary.last_year_covered = imported.last_year_covered;
+    let mut change = Change::between(calendar, &current, &imported);
+    change.warnings = if arguments.dry_run || !change.is_needed {
+        preview(&client, &stored, &imported).await?
+    } else {
+        let version = current.version.saturating_add(1);
+        client.import_dates(&change.calendar, ImportedDates { version, ..imported }).await?
+    };
+
+    change.warnings.extend(overridden(&stored, &summary.dates));
+    summary.change = Some(change);
     summary.print(global.output)
 }
 
@@ -98,32 +121,25 @@ fn read(path: &Path, selection: &Selection, first_year: i16) -> anyhow::Result<H
     Ok(dwell_holidays::read(&bytes, selection, first_year)?)
 }
 
-/// Declares the next version of the calendar, unless it already has the dates or this is a dry run.
-async fn update(client: &Client, calendar: String, import: &Summary, replace: bool) -> anyhow::Result<Change> {
-    let stored = client.get_calendar(&calendar).await?.calendar.unwrap_or_default();
-    let current = stored.definition.unwrap_or_default();
-    let definition = CalendarDefinition {
-        dates: if replace { import.dates.clone() } else { dates::merge(&current.dates, &import.dates) },
-        last_year_covered: import.last_year_covered,
-        ..current.clone()
-    };
+fn declaration(calendar: &Calendar) -> CalendarDefinition {
+    calendar.declaration.clone().or_else(|| calendar.definition.clone()).unwrap_or_default()
+}
 
-    let mut change = Change::between(calendar, &current, &definition);
-    change.version = match change.is_needed {
-        true => stored.version.checked_add(1).context("the calendar has the highest possible version")?,
-        false => stored.version,
-    };
+/// Has the server check the calendar as it would be after an import, and returns its warnings.
+async fn preview(client: &Client, calendar: &Calendar, imported: &ImportedDates) -> anyhow::Result<Vec<String>> {
+    let mut definition = declaration(calendar);
+    let years = [definition.last_year_covered, imported.last_year_covered];
+    definition.last_year_covered = years.into_iter().filter(|year| *year != 0).min().unwrap_or(0);
+    definition.dates = dates::merge(&imported.dates, &definition.dates);
 
-    if import.dry_run || !change.is_needed {
-        // The server checks the definition as it would for a declaration.
-        let request = PreviewCalendarRequest { definition: Some(definition), ..PreviewCalendarRequest::default() };
-        change.warnings = client.preview_calendar(request).await?.warnings;
-        return Ok(change);
-    }
+    let request = PreviewCalendarRequest { definition: Some(definition), ..PreviewCalendarRequest::default() };
+    Ok(client.preview_calendar(request).await?.warnings)
+}
 
-    // A concurrent change has taken this version or a higher one, so it cannot be overwritten.
-    let declared = client.declare_calendar(&change.calendar, definition, change.version).await?;
-    ensure!(!declared.superseded, "calendar `{}` was changed during the import; run it again", change.calendar);
-    change.warnings = declared.warnings;
-    Ok(change)
+/// Returns a warning if the calendar's declaration gives one of `dates` other hours, which take precedence.
+fn overridden(calendar: &Calendar, dates: &[DateEntry]) -> Option<String> {
+    let differs = |own: &&DateEntry| dates.iter().any(|entry| entry.date == own.date && entry.periods != own.periods);
+    let declared = declaration(calendar).dates;
+    let differing: Vec<&str> = declared.iter().filter(differs).map(|entry| entry.date.as_str()).collect();
+    (!differing.is_empty()).then(|| format!("the calendar keeps its declared hours on {}", differing.join(", ")))
 }

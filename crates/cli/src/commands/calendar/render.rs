@@ -67,6 +67,7 @@ pub fn print_report(format: OutputFormat, report: &CalendarReport) -> anyhow::Re
         ("time zone", definition.time_zone.clone()),
         ("weekly", weekly_text(&definition.weekly)),
         ("last year covered", nonzero(definition.last_year_covered)),
+        ("imported dates", calendar.imported.as_ref().map(|it| it.dates.len().to_string()).unwrap_or_default()),
         ("queues", report.queues.join(", ")),
         ("schedules", report.schedules.join(", ")),
         ("version", nonzero(calendar.version)),

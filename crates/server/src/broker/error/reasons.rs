@@ -23,14 +23,17 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         Refusal::ExchangeNotFound { exchange } => new(Reason::ExchangeNotFound).with("exchange", exchange),
         Refusal::BadCalendar { field, problem } => Failure::invalid_field(&format!("definition.{field}"), problem),
         Refusal::CalendarNotFound { calendar } => new(Reason::CalendarNotFound).with("calendar", calendar),
-        Refusal::NoDueTime { calendar, .. } | Refusal::ExpiresBeforeDue { calendar, .. } => {
-            new(Reason::InvalidRequest).with("calendar", calendar)
-        }
+        Refusal::NoDueTime { calendar, .. }
+        | Refusal::ExpiresBeforeDue { calendar, .. }
+        | Refusal::TooManyCalendarDates { calendar, .. } => new(Reason::InvalidRequest).with("calendar", calendar),
         Refusal::CalendarInUse { calendar, .. } | Refusal::CalendarZoneInUse { calendar, .. } => {
             new(Reason::CalendarInUse).with("calendar", calendar)
         }
         Refusal::CalendarDiffers { calendar, field, version } => {
             new(Reason::CalendarConflict).with("calendar", calendar).with("field", field).with("version", version)
+        }
+        Refusal::ImportSuperseded { calendar, version } => {
+            new(Reason::CalendarConflict).with("calendar", calendar).with("field", "imported").with("version", version)
         }
         Refusal::PolicyNotFound { policy } => new(Reason::PolicyNotFound).with("policy", policy),
         Refusal::ScheduleNotFound { schedule } => new(Reason::ScheduleNotFound).with("schedule", schedule),

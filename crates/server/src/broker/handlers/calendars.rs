@@ -5,6 +5,7 @@ mod convert;
 use std::sync::Arc;
 
 use dwell_consensus::clock::ClusterClock;
+use dwell_consensus::group::Consistency;
 use dwell_machine::{CalendarOutcome, Command, DeleteCalendar, Refusal, Reply, StoredCalendar};
 use dwell_proto::v1;
 use prost::Message as _;
@@ -52,7 +53,8 @@ impl CalendarsHandler {
         request: v1::DeclareCalendarRequest,
     ) -> Result<v1::DeclareCalendarResponse, RequestError> {
         let zones = self.tzdb.time_zones().await?;
-        let (command, compiled) = validate::declare_calendar(request, &zones)?;
+        let command = validate::declare_calendar(request, &zones)?;
+        let calendar = command.calendar.clone();
         self.admission.check_calendar(&command).await?;
 
         let command = call.own(Command::DeclareCalendar(Box::new(command)));
@@ -64,7 +66,7 @@ impl CalendarsHandler {
             CalendarOutcome::Superseded { version } => {
                 vec![format!("the calendar has the higher version {version}, so this declaration changed nothing")]
             }
-            _ => warnings_of(&compiled, self.clock.now_ms()),
+            _ => self.warnings(calendar).await?,
         };
         Ok(v1::DeclareCalendarResponse {
             created: outcome == CalendarOutcome::Created,
@@ -72,6 +74,27 @@ impl CalendarsHandler {
             superseded: matches!(outcome, CalendarOutcome::Superseded { .. }),
             warnings,
         })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), calendar = %request.calendar))]
+    pub async fn import_dates(
+        &self,
+        _: &CallContext,
+        request: v1::ImportDatesRequest,
+    ) -> Result<v1::ImportDatesResponse, RequestError> {
+        let command = validate::import_dates(request)?;
+        let calendar = command.calendar.clone();
+        self.admission.check_import(&command)?;
+
+        self.executor.execute(Command::ImportDates(Box::new(command))).await?;
+        Ok(v1::ImportDatesResponse { warnings: self.warnings(calendar).await? })
+    }
+
+    /// Returns the warnings of a calendar that this node has just changed. They depend on both of its parts.
+    async fn warnings(&self, calendar: String) -> Result<Vec<String>, RequestError> {
+        let permit = self.executor.read_permit(Consistency::Stale).await?;
+        let stored = permit.read(move |machine, _| machine.calendar(&calendar).cloned()).await?;
+        Ok(stored.map(|stored| warnings_of(&stored.compiled, self.clock.now_ms())).unwrap_or_default())
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), calendar = %request.calendar))]

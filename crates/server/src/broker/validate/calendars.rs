@@ -18,15 +18,38 @@ pub struct CalendarPreview {
     pub openings_max: usize,
 }
 
-/// Validates a calendar declaration. Returns the command and the calendar that it declares.
+/// Validates a calendar declaration.
 pub fn declare_calendar(
     request: v1::DeclareCalendarRequest,
     zones: &machine::TimeZoneDatabase,
-) -> Checked<(machine::DeclareCalendar, machine::Calendar)> {
+) -> Checked<machine::DeclareCalendar> {
     let v1::DeclareCalendarRequest { calendar, definition, version } = request;
     name("calendar", &calendar)?;
-    let (definition, compiled) = compiled_calendar(definition.unwrap_or_default(), zones)?;
-    Ok((machine::DeclareCalendar { calendar, definition, version, owner: String::new() }, compiled))
+    let (definition, _) = compiled_calendar(definition.unwrap_or_default(), zones)?;
+    Ok(machine::DeclareCalendar { calendar, definition, version, owner: String::new() })
+}
+
+/// Validates an import of dates.
+pub fn import_dates(request: v1::ImportDatesRequest) -> Checked<machine::ImportDates> {
+    let v1::ImportDatesRequest { calendar, imported } = request;
+    name("calendar", &calendar)?;
+    let v1::ImportedDates { dates, last_year_covered, version } = imported.unwrap_or_default();
+    within("imported.version", version.into(), 1, u32::MAX.into())?;
+
+    let dates = dates.into_iter().map(date_entry).collect();
+    let mut imported = machine::ImportedDates { dates, last_year_covered, version };
+    under("imported", machine::Calendar::check_imported(&imported).map_err(invalid_field))?;
+    imported.dates.sort();
+    Ok(machine::ImportDates { calendar, imported })
+}
+
+fn date_entry(v1::DateEntry { date, periods, name }: v1::DateEntry) -> machine::DateEntry {
+    let period = |v1::DatePeriod { start, end }| machine::DatePeriod { start, end };
+    machine::DateEntry { date, periods: periods.into_iter().map(period).collect(), name }
+}
+
+fn invalid_field(machine::InvalidCalendar { field, problem }: machine::InvalidCalendar) -> Invalid {
+    Invalid { field, problem }
 }
 
 /// Validates a request's `definition`. Returns its normalized and its compiled form.
@@ -35,23 +58,15 @@ pub fn compiled_calendar(
     zones: &machine::TimeZoneDatabase,
 ) -> Checked<(machine::CalendarDefinition, machine::Calendar)> {
     let weekly = |v1::WeeklyPeriod { days, start, end }| machine::WeeklyPeriod { days, start, end };
-    let period = |v1::DatePeriod { start, end }| machine::DatePeriod { start, end };
-    let entry = |v1::DateEntry { date, periods, name }| machine::DateEntry {
-        date,
-        periods: periods.into_iter().map(period).collect(),
-        name,
-    };
     let mut definition = machine::CalendarDefinition {
         time_zone: if given.time_zone.is_empty() { TIME_ZONE_DEFAULT.to_owned() } else { given.time_zone },
         weekly: given.weekly.into_iter().map(weekly).collect(),
-        dates: given.dates.into_iter().map(entry).collect(),
+        dates: given.dates.into_iter().map(date_entry).collect(),
         last_year_covered: given.last_year_covered,
     };
 
     // An error names the position of an entry in the request, so sorting must come later.
-    let compiled = machine::Calendar::new(&definition, zones);
-    let compiled =
-        under("definition", compiled.map_err(|error| Invalid { field: error.field, problem: error.problem }))?;
+    let compiled = under("definition", machine::Calendar::new(&definition, zones).map_err(invalid_field))?;
     definition.normalize();
     Ok((definition, compiled))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dwell_client::{CalendarDefinition, DateEntry};
+use dwell_client::{CalendarDefinition, DateEntry, ImportedDates};
 use dwell_holidays::Skipped;
 use dwell_http::resources;
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use crate::commands::calendar::render::dates_table;
 use crate::output::{self, OutputFormat, add_fields, json_fields, plural};
 
 /// The result of an import.
+#[derive(Default)]
 pub struct Summary {
     pub dates: Vec<DateEntry>,
     pub skipped: Vec<Skipped>,
@@ -25,8 +26,6 @@ pub struct Summary {
 pub struct Change {
     pub calendar: String,
     pub is_needed: bool,
-    /// The calendar's version after the import.
-    pub version: u32,
     pub warnings: Vec<String>,
     added: usize,
     changed: usize,
@@ -34,8 +33,8 @@ pub struct Change {
 }
 
 impl Change {
-    /// Compares two definitions whose dates are in order.
-    pub fn between(calendar: String, old: &CalendarDefinition, new: &CalendarDefinition) -> Change {
+    /// Compares two sets of dates that are in order and have the same version.
+    pub fn between(calendar: String, old: &ImportedDates, new: &ImportedDates) -> Change {
         let by_date: BTreeMap<&str, &DateEntry> = old.dates.iter().map(|entry| (entry.date.as_str(), entry)).collect();
         let pairs = new.dates.iter().filter_map(|entry| Some((*by_date.get(entry.date.as_str())?, entry)));
         let pairs: Vec<(&DateEntry, &DateEntry)> = pairs.collect();
@@ -43,7 +42,6 @@ impl Change {
         Change {
             calendar,
             is_needed: old != new,
-            version: 0,
             warnings: Vec::new(),
             added: new.dates.len() - pairs.len(),
             changed: pairs.iter().filter(|(before, after)| before != after).count(),
@@ -52,13 +50,13 @@ impl Change {
     }
 
     fn text(&self, dry_run: bool) -> String {
-        let Change { calendar, version, added, changed, removed, .. } = self;
+        let Change { calendar, added, changed, removed, .. } = self;
         if !self.is_needed {
             return format!("calendar {calendar}: already has these dates");
         }
 
         let verb = if dry_run { "would be updated" } else { "updated" };
-        format!("calendar {calendar}: {verb} to version {version}: {added} added, {changed} changed, {removed} removed")
+        format!("calendar {calendar}: {verb}: {added} added, {changed} changed, {removed} removed")
     }
 }
 
@@ -86,8 +84,10 @@ impl Summary {
             blocks.push(table.to_string());
         }
 
-        let mut lines =
-            vec![format!("{}; last year covered: {}", plural(self.dates.len(), "date"), self.last_year_covered)];
+        let mut lines = Vec::new();
+        if !self.dates.is_empty() {
+            lines.push(format!("{}; last year covered: {}", plural(self.dates.len(), "date"), self.last_year_covered));
+        }
         lines.extend(self.change.as_ref().map(|change| change.text(self.dry_run)));
         blocks.push(lines.join("\n"));
         blocks.join("\n\n")
@@ -102,7 +102,7 @@ impl Summary {
         value["skipped"] = self.skipped.iter().map(skipped_json).collect();
 
         if let Some(change) = &self.change {
-            add_fields!(value, change => calendar, version, added, changed, removed);
+            add_fields!(value, change => calendar, added, changed, removed);
             value["updated"] = Value::Bool(change.is_needed && !self.dry_run);
         }
         value

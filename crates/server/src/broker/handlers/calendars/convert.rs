@@ -1,8 +1,8 @@
 //! Converts calendars and their previews to their API form.
 
 use dwell_machine::{
-    Calendar, CalendarDefinition, CalendarError, DateEntry, DatePeriod, StoredCalendar, TimeZoneDatabase, WeeklyPeriod,
-    WorkingDelay,
+    Calendar, CalendarDefinition, CalendarError, DateEntry, DatePeriod, ImportedDates, StoredCalendar,
+    TimeZoneDatabase, WeeklyPeriod, WorkingDelay,
 };
 use dwell_proto::v1;
 
@@ -25,6 +25,8 @@ pub(super) fn calendar_to_proto(stored: &StoredCalendar, now_ms: u64) -> v1::Cal
         open,
         changes_at_ms: change_ms.map_or(0, signed),
         warnings: warnings_of(compiled, now_ms),
+        imported: record.imported().cloned().map(imported_to_proto),
+        declaration: record.import.as_ref().map(|import| definition_to_proto(import.declaration.clone())),
     }
 }
 
@@ -76,16 +78,19 @@ fn invalid(field: &str, error: &CalendarError) -> Invalid {
 
 fn definition_to_proto(definition: CalendarDefinition) -> v1::CalendarDefinition {
     let weekly = |WeeklyPeriod { days, start, end }| v1::WeeklyPeriod { days, start, end };
-    let period = |DatePeriod { start, end }| v1::DatePeriod { start, end };
-    let entry = |DateEntry { date, periods, name }| v1::DateEntry {
-        date,
-        periods: periods.into_iter().map(period).collect(),
-        name,
-    };
     v1::CalendarDefinition {
         time_zone: definition.time_zone,
         weekly: definition.weekly.into_iter().map(weekly).collect(),
-        dates: definition.dates.into_iter().map(entry).collect(),
+        dates: definition.dates.into_iter().map(entry_to_proto).collect(),
         last_year_covered: definition.last_year_covered,
     }
+}
+
+fn imported_to_proto(ImportedDates { dates, last_year_covered, version }: ImportedDates) -> v1::ImportedDates {
+    v1::ImportedDates { dates: dates.into_iter().map(entry_to_proto).collect(), last_year_covered, version }
+}
+
+fn entry_to_proto(DateEntry { date, periods, name }: DateEntry) -> v1::DateEntry {
+    let period = |DatePeriod { start, end }| v1::DatePeriod { start, end };
+    v1::DateEntry { date, periods: periods.into_iter().map(period).collect(), name }
 }
