@@ -2,14 +2,9 @@
 //! client.
 
 mod confirms;
-mod source_queue;
-pub mod consumer_budget;
 mod consumers;
-pub mod exclusive_queues;
-mod unacked;
 mod unsettled_count;
 mod final_rejects;
-mod settlements;
 pub mod transaction;
 mod state;
 mod queues;

@@ -25,6 +25,9 @@ mod headers;
 mod arguments;
 mod message;
 mod mutation;
+mod topology;
+mod delivery;
+mod body_pool;
 mod io;
 mod channel;
 mod session;
@@ -55,11 +58,11 @@ pub use self::message::inbound::imported_message;
 
 use self::auth::account::Accounts;
 use self::auth::vhost::VhostConnections;
-use self::channel::consumer_budget::ConsumerBudget;
+use self::body_pool::BodyPool;
 use self::channel::transaction::TransactionMemory;
+use self::delivery::consumer_budget::ConsumerBudget;
 use self::metrics::Metrics;
 use self::session::Shared;
-use self::session::body_pool::BodyPool;
 
 /// The default memory limit for tracking unacknowledged deliveries.
 const UNACKED_BYTES_DEFAULT: usize = 512 << 20;

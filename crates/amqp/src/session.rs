@@ -1,7 +1,6 @@
 //! The task that serves one client connection.
 
 mod blocked;
-pub mod body_pool;
 
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
@@ -21,20 +20,20 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use self::body_pool::{BODY_TIMEOUT, Bodies, BodyPool, Owner, SMALL_BODY_BYTES};
 use crate::auth::account::{Account, Accounts};
 use crate::auth::vhost::{VhostConnections, VhostPermit};
-use crate::channel::consumer_budget::ConsumerBudget;
-use crate::channel::exclusive_queues::ExclusiveQueues;
+use crate::body_pool::{BODY_TIMEOUT, Bodies, BodyPool, Owner, SMALL_BODY_BYTES};
 use crate::channel::transaction::TransactionMemory;
 use crate::channel::{Channel, ChannelContext, ChannelInput};
 use crate::codec::{FrameKind, Reply, Table, read_frame};
 use crate::connection::{Command, Connection, Credentials, Event};
+use crate::delivery::consumer_budget::ConsumerBudget;
 use crate::error::{Code, Failure};
 use crate::io::outbox::Outbox;
 use crate::io::shutdown::cleanup_cutoff;
 use crate::io::socket::{CHUNKS, Reader, read_protocol_header, write};
 use crate::metrics::{Dropped, Metrics};
+use crate::topology::exclusive_queues::ExclusiveQueues;
 
 /// The timeout for each handshake phase: sending the protocol header, authenticating and opening the connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,13 +9,13 @@ use dwell_client::{ConsumeOptions, Delivery, Error, Queue};
 
 use super::consumers::{ConsumerEvent, CreditWindow, UNLIMITED, limit};
 use super::queues::{DIRECT_REPLY_TO, queue_error, random_name};
-use super::settlements::Settlement;
-use super::source_queue::SourceQueue;
 use super::state::{BATCH_MAX, Channel};
-use super::unacked::UnackedDelivery;
 use crate::arguments::consumer::ConsumerArguments;
 use crate::arguments::delayed_retry::RequeueCause;
 use crate::codec::Reply;
+use crate::delivery::settlements::Settlement;
+use crate::delivery::source_queue::SourceQueue;
+use crate::delivery::unacked::UnackedDelivery;
 use crate::error::{Code, Failure};
 use crate::io::transfer::DeliveryMethod;
 

@@ -16,8 +16,8 @@ use std::task::{Context, Poll};
 use dwell_client::{Consumer, Delivery, Error};
 use futures::StreamExt;
 
-use super::consumer_budget::BurstCredit;
-use super::source_queue::SourceQueue;
+use crate::delivery::consumer_budget::BurstCredit;
+use crate::delivery::source_queue::SourceQueue;
 
 /// The API's limit on unacknowledged deliveries per consumer.
 const CREDIT_MAX: u32 = 250_000;

@@ -7,12 +7,12 @@ use dwell_client::{Delivery, Error, Message};
 use dwell_pools::{TransferError, Transferred};
 use tokio::time::Instant;
 
-use super::settlements::Settlement;
-use super::source_queue::SourceQueue;
 use super::state::{Channel, Sending};
-use super::unacked::UnackedDelivery;
 use crate::arguments::delayed_retry::RequeueCause;
 use crate::codec::Reply;
+use crate::delivery::settlements::Settlement;
+use crate::delivery::source_queue::SourceQueue;
+use crate::delivery::unacked::UnackedDelivery;
 use crate::error::{Code, Failure};
 use crate::io::outbox::TransferResult;
 use crate::io::transfer::{self, DeliveryMethod, Frames};

@@ -2,7 +2,6 @@
 
 use dwell_client::Binding;
 
-use super::settlements::Settlement;
 use super::state::{Channel, CloseReason};
 use crate::arguments::consumer::consumer_arguments;
 use crate::arguments::delayed_retry::RequeueCause;
@@ -10,6 +9,7 @@ use crate::arguments::exchange::ExchangeFlags;
 use crate::arguments::queue::QueueFlags;
 use crate::codec::{Method, Reply};
 use crate::connection::Command;
+use crate::delivery::settlements::Settlement;
 use crate::error::{Code, Failure};
 use crate::mutation::Operation;
 

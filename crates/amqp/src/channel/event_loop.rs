@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::MissedTickBehavior;
 
-use super::settlements::Settlement;
 use super::state::{BATCH_MAX, Channel, CloseReason};
-use super::unacked::extend_get_leases;
 use crate::arguments::delayed_retry::RequeueCause;
 use crate::codec::{Method, Reply};
 use crate::connection::Command;
+use crate::delivery::settlements::Settlement;
+use crate::delivery::unacked::extend_get_leases;
 use crate::error::Failure;
 use crate::io::outbox::Outbox;
 use crate::io::shutdown::with_grace_period;

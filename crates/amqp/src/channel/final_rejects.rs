@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::unacked::UnackedDelivery;
+use crate::delivery::unacked::UnackedDelivery;
 
 /// The time for which a reject waits for a `basic.cancel`. A client sends the two together.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);

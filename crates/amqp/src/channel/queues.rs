@@ -6,13 +6,13 @@ use dwell_client::{Client, Error, ExclusiveOwner, Filter, MessageState, Queue, Q
 use dwell_proto::api::reserved_names::reply_queue;
 use tokio::time::{Instant, sleep};
 
-use super::exclusive_queues;
 use super::state::Channel;
 use crate::arguments::equivalence::{self, queue_signature};
 use crate::arguments::queue::{QueueFlags, check_deduplication, check_quorum, queue_settings};
 use crate::arguments::reader::text_argument;
 use crate::codec::{Reply, Table};
 use crate::error::{Code, Failure, locked};
+use crate::topology::exclusive_queues;
 
 /// Queue and exchange names that start with this prefix are reserved for the broker.
 pub(super) const RESERVED_PREFIX: &str = "amq.";

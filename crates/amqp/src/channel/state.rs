@@ -10,20 +10,20 @@ use dwell_pools::{DeliveryMemory, Flow};
 use tokio_util::sync::CancellationToken;
 
 use super::confirms::{Confirms, PendingPublishes};
-use super::consumer_budget::{ConsumerBudget, UnackedMemory};
 use super::consumers::{Consumers, UNLIMITED};
-use super::exclusive_queues::ExclusiveQueues;
 use super::final_rejects::FinalRejects;
-use super::settlements::Settlements;
 use super::transaction::{Transaction, TransactionMemory};
-use super::unacked::{Unacked, UnackedDelivery};
 use super::unsettled_count::UnsettledCount;
 use crate::auth::account::Account;
 use crate::codec::Reply;
 use crate::connection::Negotiated;
+use crate::delivery::consumer_budget::{ConsumerBudget, UnackedMemory};
+use crate::delivery::settlements::Settlements;
+use crate::delivery::unacked::{Unacked, UnackedDelivery};
 use crate::error::Failure;
 use crate::io::outbox::{Disconnected, Outbox};
 use crate::metrics::Metrics;
+use crate::topology::exclusive_queues::ExclusiveQueues;
 
 /// The maximum number of commands or consumer events to handle before flushing the output.
 pub(super) const BATCH_MAX: usize = 256;

@@ -6,11 +6,11 @@ use dwell_client::{Client, Error, PublishMessage, Published};
 use dwell_pools::{Share, Shares};
 
 use super::confirms::PublishInfo;
-use super::settlements::Settlement;
-use super::unacked::UnackedDelivery;
 use crate::auth::account::Account;
 use crate::codec::Properties;
 use crate::connection::Content;
+use crate::delivery::settlements::Settlement;
+use crate::delivery::unacked::UnackedDelivery;
 use crate::error::Failure;
 use crate::mutation::Operation;
 

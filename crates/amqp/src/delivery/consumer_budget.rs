@@ -32,7 +32,7 @@ pub struct BurstCredit {
 
 /// The memory reserved for the unacknowledged deliveries of one channel.
 #[derive(Debug)]
-pub(super) struct UnackedMemory {
+pub struct UnackedMemory {
     pool: Shares<User>,
     user: User,
     blocks: Vec<Share<User>>,
@@ -47,7 +47,7 @@ impl ConsumerBudget {
     }
 
     /// Creates an empty reservation that counts toward the share of `user`.
-    pub(super) fn unacked_memory(&self, namespace: &str, user: &str) -> UnackedMemory {
+    pub fn unacked_memory(&self, namespace: &str, user: &str) -> UnackedMemory {
         UnackedMemory {
             pool: self.memory.clone(),
             user: (namespace.to_owned(), user.to_owned()),
@@ -57,7 +57,7 @@ impl ConsumerBudget {
     }
 
     /// Reserves burst credit for up to `prefetch` messages, unless the user's share of the pool is used up.
-    pub(super) fn burst_credit(&self, namespace: &str, user: &str, prefetch: u32) -> Option<BurstCredit> {
+    pub fn burst_credit(&self, namespace: &str, user: &str, prefetch: u32) -> Option<BurstCredit> {
         let messages = prefetch.min(BURST_CREDIT_MAX) as usize;
         Some(BurstCredit {
             messages,

@@ -1,0 +1,6 @@
+//! What a gateway keeps about the messages that it has leased for its clients.
+
+pub mod source_queue;
+pub mod consumer_budget;
+pub mod unacked;
+pub mod settlements;
