@@ -7,7 +7,7 @@ mod frame;
 mod method;
 mod reply;
 
-pub use frame::{Frame, FrameKind, OVERHEAD_BYTES, read_frame, write_content, write_heartbeat};
+pub use frame::{Frame, FrameKind, HEARTBEAT, OVERHEAD_BYTES, read_frame, write_content};
 pub use method::{Method, MethodError, MethodId};
 pub use properties::Properties;
 pub use reader::Malformed;

@@ -2,5 +2,8 @@
 
 pub mod source_queue;
 pub mod consumer_budget;
+pub mod credit_window;
+pub mod consumer_options;
+pub mod deferred;
 pub mod unacked;
 pub mod settlements;

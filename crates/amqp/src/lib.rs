@@ -11,8 +11,12 @@
 //! - [`connection`]: the protocol state machine, without I/O.
 //! - `headers`, `arguments`, `message`: conversion of header values, `x-` arguments and message content.
 //! - `mutation`: recall and reschedule requests.
+//! - `topology`: declaring and finding queues, exchanges and bindings.
+//! - `delivery`: leased messages, their credit and their settlement.
+//! - `body_pool`: the memory for published messages.
 //! - `io`: the socket and outgoing buffers.
 //! - `channel`: one task per channel, which executes methods against the broker.
+//! - `shared`, `login`: the state of the gateway, and the user of a connection.
 //! - `session`: one task per connection.
 //! - `listener`: the default listening sockets.
 
@@ -30,6 +34,8 @@ mod delivery;
 mod body_pool;
 mod io;
 mod channel;
+mod shared;
+mod login;
 mod session;
 mod listener;
 
@@ -62,7 +68,7 @@ use self::body_pool::BodyPool;
 use self::channel::transaction::TransactionMemory;
 use self::delivery::consumer_budget::ConsumerBudget;
 use self::metrics::Metrics;
-use self::session::Shared;
+use self::shared::Shared;
 
 /// The default memory limit for tracking unacknowledged deliveries.
 const UNACKED_BYTES_DEFAULT: usize = 512 << 20;

@@ -4,36 +4,29 @@ mod blocked;
 
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dwell_client::{DEFAULT_NAMESPACE, Error};
-use dwell_pools::DeliveryMemory;
-use dwell_transport::{CertificateName, Connection as Socket, ConnectionLabels, LogThrottle};
+use dwell_transport::Connection as Socket;
 use futures::FutureExt as _;
 use futures::future::join;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::account::{Account, Accounts};
-use crate::auth::vhost::{VhostConnections, VhostPermit};
-use crate::body_pool::{BODY_TIMEOUT, Bodies, BodyPool, Owner, SMALL_BODY_BYTES};
-use crate::channel::transaction::TransactionMemory;
+use crate::body_pool::{BODY_TIMEOUT, Bodies, Owner, SMALL_BODY_BYTES};
 use crate::channel::{Channel, ChannelContext, ChannelInput};
-use crate::codec::{FrameKind, Reply, Table, read_frame};
+use crate::codec::{FrameKind, HEARTBEAT, Reply, read_frame};
 use crate::connection::{Command, Connection, Credentials, Event};
-use crate::delivery::consumer_budget::ConsumerBudget;
 use crate::error::{Code, Failure};
 use crate::io::outbox::Outbox;
-use crate::io::shutdown::cleanup_cutoff;
-use crate::io::socket::{CHUNKS, Reader, read_protocol_header, write};
-use crate::metrics::{Dropped, Metrics};
-use crate::topology::exclusive_queues::ExclusiveQueues;
+use crate::io::socket::{CHUNKS, Heartbeat, Reader, read_protocol_header, write};
+use crate::login::{Login, Peer};
+use crate::metrics::Dropped;
+use crate::shared::Shared;
 
 /// The timeout for each handshake phase: sending the protocol header, authenticating and opening the connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,8 +35,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The closing timeout before login, during shutdown and after a framing error. It also limits the final flush.
 const SHORT_CLOSING_TIMEOUT: Duration = Duration::from_secs(3);
-/// The time allowed for channels to requeue their unacknowledged deliveries when a connection closes.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The capacity of each channel's command queue. The gateway stops reading from the socket while any command queue is
 /// full.
 const COMMANDS: usize = 256;
@@ -55,47 +46,13 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 const MECHANISMS: &str = "PLAIN AMQPLAIN";
 const MECHANISMS_WITH_CERTIFICATE: &str = "PLAIN AMQPLAIN EXTERNAL";
 
-/// The state shared by all connections of a gateway.
-pub struct Shared {
-    /// The accounts of authenticated users.
-    pub accounts: Accounts,
-    /// The number of open connections per namespace.
-    pub vhost_connections: VhostConnections,
-    /// The server properties sent in `connection.start`.
-    pub server_properties: Table,
-    /// The maximum size of a message body.
-    pub body_bytes_max: u64,
-    /// Whether clients may authenticate with a TLS certificate.
-    pub accepts_certificates: bool,
-    /// The memory pool for outgoing deliveries.
-    pub memory: DeliveryMemory,
-    /// The memory pool for the bodies of published messages.
-    pub bodies: BodyPool,
-    /// The memory pool for messages in uncommitted transactions.
-    pub transaction_memory: TransactionMemory,
-    /// The limits that all consumers share.
-    pub consumer_budget: ConsumerBudget,
-    /// The throttle for warnings about AMQP 1.0 clients.
-    pub version_warnings: LogThrottle,
-    /// The gateway's metrics.
-    pub metrics: Metrics,
-    /// Whether the gateway's node has been removed from the cluster.
-    pub is_removed: watch::Receiver<bool>,
-}
-
 /// A client connection that has sent a valid protocol header.
 struct Session {
-    shared: Arc<Shared>,
-    /// The token that is cancelled when shutdown begins or the node is removed.
-    stopping: CancellationToken,
-    from: Option<SocketAddr>,
-    labels: ConnectionLabels,
-    /// The identity in the client's certificate, if certificate authentication is enabled.
-    certificate: Option<CertificateName>,
+    peer: Peer,
     connection: Connection,
     events: Vec<Event>,
     socket: mpsc::Sender<Bytes>,
-    heartbeat_s: Arc<AtomicU16>,
+    heartbeat: Arc<Heartbeat>,
     written_bytes: Arc<AtomicUsize>,
     /// The number of unsettled deliveries on all channels.
     unsettled: Arc<AtomicUsize>,
@@ -127,30 +84,9 @@ struct Session {
     body_deadline: Instant,
 }
 
-struct Login {
-    account: Arc<Account>,
-    exclusive: ExclusiveQueues,
-    /// The open virtual host, or `None` for `/`.
-    entered: Option<OpenVhost>,
-}
-
-/// The state of a connection that has opened a virtual host other than `/`.
-struct OpenVhost {
-    /// The virtual host name as the client sent it.
-    vhost: String,
-    /// The permit that counts this connection toward the virtual host's connection limit. The gateway releases it
-    /// before telling the client that the connection has closed. This lets the client reconnect immediately.
-    permit: Option<VhostPermit>,
-    /// The account created at login, before the virtual host was selected. It is kept alive because later connections
-    /// go through it to find and reuse the user's account for this namespace.
-    _first_account: Arc<Account>,
-}
-
 /// Serves a connection until either side closes it.
 pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: CancellationToken) {
-    let from = socket.remote().address;
-    let labels = socket.remote().labels.clone();
-    let certificate = socket.remote().certificate.clone().filter(|_| shared.accepts_certificates);
+    let peer = Peer::new(socket.remote(), shared.clone(), stopping.clone());
     let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket, &shared.version_warnings));
     match stopping.run_until_cancelled(greeting).await {
         Some(Ok(true)) => {}
@@ -160,25 +96,21 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: Cancellati
     }
     let (reader, writer) = tokio::io::split(socket);
     let (sender, chunks) = mpsc::channel(CHUNKS);
-    let heartbeat_s = Arc::new(AtomicU16::new(0));
+    let heartbeat = Heartbeat::new(HEARTBEAT);
     let written_bytes = Arc::new(AtomicUsize::new(0));
-    let writing = tokio::spawn(write(writer, chunks, heartbeat_s.clone(), written_bytes.clone(), stopping.clone()));
-    let mechanisms = if certificate.is_some() { MECHANISMS_WITH_CERTIFICATE } else { MECHANISMS };
+    let writing = tokio::spawn(write(writer, chunks, heartbeat.clone(), written_bytes.clone(), stopping.clone()));
+    let mechanisms = if peer.certificate.is_some() { MECHANISMS_WITH_CERTIFICATE } else { MECHANISMS };
     let (connection, first) = Connection::new(shared.server_properties.clone(), mechanisms, shared.body_bytes_max);
     let now = Instant::now();
     let mut session = Session {
         bodies: shared.bodies.connection(),
         needs_memory: None,
         body_deadline: now,
-        shared,
-        stopping,
-        from,
-        labels,
-        certificate,
+        peer,
         connection,
         events: vec![first],
         socket: sender,
-        heartbeat_s,
+        heartbeat,
         written_bytes,
         unsettled: Arc::default(),
         login: None,
@@ -194,7 +126,6 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: Cancellati
         capacity: Arc::new(Semaphore::new(WAITING_KIB)),
     };
     let mut reader = Reader::new(reader);
-    let stopping = session.stopping.clone();
     let abort = writing.abort_handle();
     let should_flush = session.run(&mut reader).await;
     drop(session);
@@ -211,7 +142,7 @@ impl Session {
     ///
     /// Futures on cold paths are boxed throughout this module, to keep each connection's task small.
     async fn run(&mut self, reader: &mut Reader) -> bool {
-        let token = self.stopping.clone();
+        let token = self.peer.stopping.clone();
         let mut stopping = std::pin::pin!(token.cancelled());
         let mut idle = std::pin::pin!(sleep_until(self.read_deadline()));
         let mut is_stopping = false;
@@ -238,12 +169,7 @@ impl Session {
                 Some(Ok((number, failure))) = self.channel_tasks.join_next() => self.channel_ended(number, failure),
                 () = &mut stopping, if !is_stopping => {
                     is_stopping = true;
-                    let reason = if *self.shared.is_removed.borrow() {
-                        "this node was removed from the cluster; connect to another node"
-                    } else {
-                        "broker forced connection closure with reason 'shutdown'"
-                    };
-                    self.fail(0, &Failure::new(Code::ConnectionForced, reason));
+                    self.fail(0, &self.peer.shared.stop_reason());
                 }
                 () = &mut idle => {
                     if self.read_deadline() <= Instant::now() {
@@ -280,19 +206,19 @@ impl Session {
     async fn confirm_close(&mut self) {
         self.end_channels().await;
         self.login = None;
-        self.heartbeat_s.store(0, Ordering::Relaxed);
+        self.heartbeat.set_timeout_ms(0);
         self.send(0, &Reply::ConnectionClosed).await;
     }
 
     fn closing_timeout(&self) -> Duration {
-        let is_short = self.login.is_none() || self.has_framing_error || self.stopping.is_cancelled();
+        let is_short = self.login.is_none() || self.has_framing_error || self.peer.stopping.is_cancelled();
         if is_short { SHORT_CLOSING_TIMEOUT } else { CLOSING_TIMEOUT }
     }
 
     fn record_timeout(&self) {
-        tracing::debug!(client = ?self.from, "timed out waiting for data from an AMQP client");
+        tracing::debug!(client = ?self.peer.address, "timed out waiting for data from an AMQP client");
         if self.closed_at.is_none() {
-            self.shared.metrics.dropped(if self.connection.is_open() {
+            self.peer.shared.metrics.dropped(if self.connection.is_open() {
                 Dropped::Heartbeat
             } else {
                 Dropped::Handshake
@@ -309,10 +235,7 @@ impl Session {
         if !self.connection.is_open() {
             return self.opened + HANDSHAKE_TIMEOUT;
         }
-        match self.heartbeat_s.load(Ordering::Relaxed) {
-            0 => self.last_read_at + FOREVER,
-            heartbeat_s => self.last_read_at + Duration::from_secs(heartbeat_s.into()) * 5 / 2,
-        }
+        self.last_read_at + self.heartbeat.timeout().map_or(FOREVER, |timeout| timeout * 5 / 2)
     }
 
     fn handle_frames(&mut self, buffer: &mut BytesMut) {
@@ -366,7 +289,7 @@ impl Session {
     async fn wait_for_memory(&mut self, number: u16) -> bool {
         self.start_blocked_notifier();
         let socket = self.socket.clone();
-        let stopping = self.stopping.clone();
+        let stopping = self.peer.stopping.clone();
         tokio::select! {
             _ = stopping.run_until_cancelled(self.reserve(number)) => {}
             () = socket.closed() => return false,
@@ -377,13 +300,13 @@ impl Session {
 
     fn fail(&mut self, number: u16, failure: &Failure) {
         tracing::debug!(
-            client = ?self.from,
+            client = ?self.peer.address,
             channel = number,
             code = failure.code as u16,
             reason = failure.reason,
             "closing an AMQP channel or connection"
         );
-        self.shared.metrics.closed(failure);
+        self.peer.shared.metrics.closed(failure);
         self.connection.fail(number, failure, &mut self.events);
         self.bodies.retain(|channel| self.connection.incomplete_body_bytes(channel) > 0);
     }
@@ -407,7 +330,7 @@ impl Session {
         match event {
             Event::Send(number, reply) => {
                 if matches!(reply, Reply::ConnectionOpened) {
-                    self.heartbeat_s.store(self.connection.terms().heartbeat_s, Ordering::Relaxed);
+                    self.heartbeat.set_timeout_ms(u32::from(self.connection.terms().heartbeat_s) * 1000);
                 }
                 if matches!(reply, Reply::CloseConnection(_)) {
                     // Requeue unacknowledged deliveries and delete exclusive queues before the client learns that the
@@ -418,12 +341,14 @@ impl Session {
                 return self.send(number, &reply).await;
             }
             Event::LogIn(credentials) => {
-                unless_stopping(self.stopping.clone(), Box::pin(self.log_in(credentials))).await;
+                unless_stopping(self.peer.stopping.clone(), Box::pin(self.log_in(credentials))).await;
             }
             Event::OpenVhost { vhost, namespace } => {
-                unless_stopping(self.stopping.clone(), Box::pin(self.enter(vhost, &namespace))).await;
+                unless_stopping(self.peer.stopping.clone(), Box::pin(self.enter(vhost, &namespace))).await;
             }
-            Event::UpdateSecret(secret) => unless_stopping(self.stopping.clone(), Box::pin(self.renew(&secret))).await,
+            Event::UpdateSecret(secret) => {
+                unless_stopping(self.peer.stopping.clone(), Box::pin(self.renew(&secret))).await
+            }
             Event::OpenChannel(number) => self.open_channel(number),
             Event::Execute(number, command) => self.forward(number, command).await,
             Event::Stop(number, failure) => self.send_to_channel(number, ready(ChannelInput::Stop(failure))).await,
@@ -451,7 +376,7 @@ impl Session {
                 return flushed.is_ok();
             }
             if self.written_bytes.load(Ordering::Relaxed) == written_bytes {
-                self.shared.metrics.dropped(Dropped::Unread);
+                self.peer.shared.metrics.dropped(Dropped::Unread);
                 return false;
             }
         }
@@ -485,55 +410,25 @@ impl Session {
     }
 
     async fn log_in(&mut self, credentials: Credentials) {
-        let accounts = &self.shared.accounts;
-        let account = match (credentials, self.certificate.clone()) {
-            (Credentials::Password { user, password }, _) => accounts.log_in(user, password, self.from).await,
-            (Credentials::Certificate, Some(certificate)) => {
-                accounts.log_in_by_certificate(certificate, self.from).await
-            }
-            (Credentials::Certificate, None) => Err(Error::Unauthenticated("no client certificate".into())),
-        };
-        let answer = match account {
-            Ok(account) => {
-                let exclusive = ExclusiveQueues::new(account.client_for(self.from));
-                self.labels.set_client_name(self.connection.client_name());
-                self.labels.set_user(&account.user);
-                // Only other virtual hosts are opened through `enter`.
-                self.labels.set_namespace(DEFAULT_NAMESPACE);
-                self.login = Some(Login { account, exclusive, entered: None });
-                self.opened = Instant::now();
-                Ok(())
-            }
-            // Do not log the failed login here, because the node has already logged it.
-            Err(Error::Unauthenticated(_) | Error::PermissionDenied(_)) => {
-                Err(Failure::access_refused("Login was refused"))
-            }
-            Err(error) => {
-                Err(Failure::new(Code::ConnectionForced, format!("authentication is temporarily unavailable: {error}")))
-            }
-        };
+        let answer = self.peer.log_in(credentials).await.map(|login| {
+            self.peer.labels.set_client_name(self.connection.client_name());
+            self.login = Some(login);
+            self.opened = Instant::now();
+        });
         self.connection.logged_in(answer, &mut self.events);
     }
 
     async fn enter(&mut self, vhost: String, namespace: &str) {
         let Some(login) = &mut self.login else { return };
-        let account = login.account.within(namespace);
-        let permit = self.shared.vhost_connections.enter(&account.client_for(self.from), &account.user, &vhost).await;
-        let answer = permit.inspect_err(|failure| self.shared.metrics.closed(failure)).map(|permit| {
-            login.exclusive = ExclusiveQueues::new(account.client_for(self.from));
-            let _first_account = std::mem::replace(&mut login.account, account);
-            self.labels.set_namespace(namespace);
-            login.entered = Some(OpenVhost { vhost, permit: Some(permit), _first_account });
-        });
+        let answer = self.peer.enter(login, vhost, namespace).await;
+        let answer = answer.inspect_err(|failure| self.peer.shared.metrics.closed(failure));
         self.connection.entered(answer, &mut self.events);
     }
 
     async fn renew(&mut self, secret: &[u8]) {
         let Some(login) = &self.login else { return };
-        let secret = String::from_utf8_lossy(secret);
-        let renewed = self.shared.accounts.renew(&login.account, &secret, self.from).await;
-        let refused = "New secret was refused by one of the backends";
-        self.connection.renewed(renewed.map_err(|_| Failure::new(Code::NotAllowed, refused)), &mut self.events);
+        let renewed = self.peer.renew(&login.account, secret).await;
+        self.connection.renewed(renewed, &mut self.events);
     }
 
     fn open_channel(&mut self, number: u16) {
@@ -541,15 +436,15 @@ impl Session {
         let Some(login) = &self.login else { return };
         let context = ChannelContext {
             account: login.account.clone(),
-            address: self.from,
+            address: self.peer.address,
             terms: self.connection.terms().clone(),
-            exclusive: login.exclusive.clone(),
+            topology: login.topology.clone(),
             unsettled: self.unsettled.clone(),
-            memory: self.shared.memory.clone(),
-            consumer_budget: self.shared.consumer_budget.clone(),
-            transaction_memory: self.shared.transaction_memory.clone(),
-            metrics: self.shared.metrics.clone(),
-            stopping: self.stopping.clone(),
+            memory: self.peer.shared.memory.clone(),
+            consumer_budget: self.peer.shared.consumer_budget.clone(),
+            transaction_memory: self.peer.shared.transaction_memory.clone(),
+            metrics: self.peer.shared.metrics.clone(),
+            stopping: self.peer.stopping.clone(),
         };
         let (sender, work) = mpsc::channel(COMMANDS);
         let outbox = Outbox::new(number, context.terms.frame_bytes_max, self.socket.clone());
@@ -566,7 +461,7 @@ impl Session {
             biased;
             _ = async { channel.send(work.await).await } => return,
             () = self.socket.closed() => {}
-            () = self.stopping.cancelled() => {}
+            () = self.peer.stopping.cancelled() => {}
         }
         // This input never reached the channel, so discard all later input for the channel too. Otherwise, a later
         // publish could be confirmed with the sequence number of a dropped publish.
@@ -576,13 +471,12 @@ impl Session {
     fn channel_ended(&mut self, number: u16, failure: Option<Failure>) {
         self.connection.channel_stopped(number);
         let is_awaited = self.closing_channels.remove(&number);
-        let entered = self.login.as_ref().and_then(|login| login.entered.as_ref());
-        let vhost = entered.map_or("/", |entered| &entered.vhost);
+        let vhost = self.login.as_ref().map_or("/", Login::vhost);
         match failure.map(|failure| failure.in_vhost(vhost)) {
             // The client sent `channel.close` before the failure was reported. Report the failure anyway, because a
             // publish may have been lost.
             Some(failure) if is_awaited && !failure.code.closes_connection() => {
-                self.shared.metrics.closed(&failure);
+                self.peer.shared.metrics.closed(&failure);
                 let replies = [Reply::CloseChannel(failure.closed()), Reply::ChannelClosed];
                 self.events.extend(replies.map(|reply| Event::Send(number, reply)));
             }
@@ -599,19 +493,9 @@ impl Session {
         self.channels.clear();
         self.bodies.retain(|_| false);
         self.blocked_notifier.shutdown().await;
-        let cutoff = cleanup_cutoff(self.stopping.clone(), self.shared.is_removed.clone()).boxed().shared();
         let ending = async { while self.channel_tasks.join_next().await.is_some() {} };
-        if !clean_up(ending, cutoff.clone()).await {
-            tracing::warn!(
-                client = self.from.map(tracing::field::display),
-                "timed out requeuing an AMQP client's messages; they will be redelivered after the session timeout"
-            );
+        if !self.peer.clean_up(self.login.as_mut(), ending).await {
             self.channel_tasks.shutdown().await;
-        }
-        if let Some(login) = &mut self.login {
-            login.entered.iter_mut().for_each(|entered| entered.permit = None);
-            // The cluster deletes any remaining queues when their owner's session times out.
-            clean_up(login.exclusive.delete(), cutoff).await;
         }
     }
 }
@@ -619,13 +503,4 @@ impl Session {
 /// Abandons a request to the cluster at shutdown. The client gets `connection.close` instead of a reply.
 async fn unless_stopping(stopping: CancellationToken, request: impl Future<Output = ()>) {
     stopping.run_until_cancelled(request).await;
-}
-
-/// Runs `step` until [`CLEANUP_TIMEOUT`] or `cutoff`, whichever comes first. Returns whether it finished.
-async fn clean_up(step: impl Future<Output = ()>, cutoff: impl Future<Output = ()>) -> bool {
-    tokio::select! {
-        biased;
-        finished = timeout(CLEANUP_TIMEOUT, step) => finished.is_ok(),
-        () = cutoff => false,
-    }
 }

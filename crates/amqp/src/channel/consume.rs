@@ -5,25 +5,21 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use dwell_client::{ConsumeOptions, Delivery, Error, Queue};
+use dwell_client::{Delivery, Error, Queue};
 
-use super::consumers::{ConsumerEvent, CreditWindow, UNLIMITED, limit};
-use super::queues::{DIRECT_REPLY_TO, queue_error, random_name};
+use super::consumers::{ConsumerEvent, limit};
 use super::state::{BATCH_MAX, Channel};
 use crate::arguments::consumer::ConsumerArguments;
 use crate::arguments::delayed_retry::RequeueCause;
 use crate::codec::Reply;
+use crate::delivery::consumer_options::consumer_options;
+use crate::delivery::credit_window::{CreditWindow, UNLIMITED};
 use crate::delivery::settlements::Settlement;
 use crate::delivery::source_queue::SourceQueue;
 use crate::delivery::unacked::UnackedDelivery;
 use crate::error::{Code, Failure};
 use crate::io::transfer::DeliveryMethod;
-
-/// The consumer session timeout. If a gateway crashes, its unacknowledged messages are redelivered after this timeout.
-///
-/// The timeout is long enough for a healthy gateway to reconnect to a new leader, but short enough to keep the
-/// redelivery delay under five seconds, even if there is an election.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::topology::queues::{DIRECT_REPLY_TO, queue_error, random_name};
 
 const REJECTED: Settlement = Settlement::Retry(RequeueCause::Reject);
 /// The outcome of a last attempt that may never have reached a handler. Like one of several abandoned deliveries, it is
@@ -61,7 +57,7 @@ impl Channel {
         let (queue, client) = if queue == DIRECT_REPLY_TO {
             (Queue { name: self.open_replies(&tag, no_ack).await?, ..Queue::default() }, self.context.client())
         } else {
-            let (queue, client) = self.consumable_queue(queue).await?;
+            let (queue, client) = self.context.topology.consumable_queue(self.resolve_queue_name(queue)?).await?;
             if exclusive && queue.settings.as_ref().is_some_and(|settings| settings.single_active_consumer) {
                 return Err(in_exclusive_use(&queue.name));
             }
@@ -70,18 +66,7 @@ impl Channel {
         let source = Arc::new(SourceQueue::new(&queue, arguments));
         let queue = queue.name;
         let window = self.credit_window(&source, no_ack);
-        let options = ConsumeOptions::default()
-            .worker(&tag)
-            .credit(window.credit())
-            // Cap the consumer's flow-control credit at its prefetch count, because all consumers on a stream share a
-            // fixed credit budget.
-            .credit_max(window.credit_max(no_ack))
-            // AMQP does not tell the gateway when a handler is free, so the prefetch count is the only flow control.
-            .always_prefetch(true)
-            // Report a long outage to the AMQP client, which may be able to reach another node.
-            .reconnect_forever(false)
-            .session_timeout(SESSION_TIMEOUT)
-            .memory(self.context.flow())
+        let options = consumer_options(&tag, &window, no_ack, self.context.flow())
             .exclusive(exclusive)
             .priority(arguments.priority);
         let consumer = match client.consume(&queue, options).await {
@@ -116,7 +101,7 @@ impl Channel {
         if self.replies.is_some() {
             return Err(Failure::precondition("reply consumer already set"));
         }
-        let queue = self.declare_replies().await?;
+        let queue = self.context.topology.declare_replies().await?;
         self.replies = Some((tag.to_owned(), queue.clone()));
         Ok(queue)
     }
@@ -130,7 +115,7 @@ impl Channel {
                 self.unacked.count()
             )));
         }
-        let (queue, client) = self.consumable_queue(queue).await?;
+        let (queue, client) = self.context.topology.consumable_queue(self.resolve_queue_name(queue)?).await?;
         let source = Arc::new(SourceQueue::new(&queue, ConsumerArguments::default()));
         let Queue { name: queue, counts, .. } = queue;
         let received = match client.receive(&queue, 1, Duration::ZERO).await {

@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use dwell_client::{Delivery, Error, Message};
+use dwell_client::{Delivery, Error};
 use dwell_pools::{TransferError, Transferred};
-use tokio::time::Instant;
 
 use super::state::{Channel, Sending};
 use crate::arguments::delayed_retry::RequeueCause;
@@ -23,7 +22,7 @@ impl Channel {
     /// is still sending an earlier message.
     pub(super) fn send(
         &mut self,
-        mut delivery: Delivery,
+        delivery: Delivery,
         source: Arc<SourceQueue>,
         announcement: DeliveryMethod,
         consumer: Option<u64>,
@@ -41,15 +40,8 @@ impl Channel {
             let frames = Frames::new(client, &delivery, delivery_count, announcement, tag, self.outbox.framing());
             self.outbox.start_transfer(self.flow.clone(), bytes, frames);
         }
-        // Free the message contents. Only the lease is needed to ack, nack or reject the delivery.
-        delivery.message = Message::default();
-        delivery.deaths = Vec::new();
-        delivery.exchange = String::new();
-        delivery.routing_key = String::new();
-        delivery.group = String::new();
-        let deadline = source.timeout.map(|timeout| Instant::now() + timeout);
         let may_be_buffered = self.unacked.follows_another(delivery.handle.sequence);
-        let held = UnackedDelivery { tag, delivery: Box::new(delivery), source, deadline, consumer, may_be_buffered };
+        let held = UnackedDelivery { may_be_buffered, ..UnackedDelivery::new(tag, delivery, source, consumer) };
         let sending = Sending { held, no_ack };
         if is_buffered {
             self.sent(sending);

@@ -2,6 +2,7 @@
 
 use dwell_client::Binding;
 
+use super::names::saturated;
 use super::state::{Channel, CloseReason};
 use crate::arguments::consumer::consumer_arguments;
 use crate::arguments::delayed_retry::RequeueCause;
@@ -63,46 +64,60 @@ impl Channel {
             Method::Flow { active: false } => return Err(Failure::new(Code::NotImplemented, "active=false")),
             Method::RequestAccess => Some(Reply::AccessGranted),
             Method::DeclareExchange { exchange, passive: true, no_wait, .. } => {
-                self.declare_exchange_passive(exchange).await?;
+                self.context.topology.declare_exchange_passive(exchange).await?;
                 answered(no_wait, Reply::ExchangeDeclared)
             }
             Method::DeclareExchange { exchange, kind, durable, auto_delete, internal, no_wait, arguments, .. } => {
                 let flags = ExchangeFlags { durable, auto_delete, internal };
-                self.declare_exchange(exchange, &kind, flags, &arguments).await?;
+                self.context.topology.declare_exchange(exchange, &kind, flags, &arguments).await?;
                 answered(no_wait, Reply::ExchangeDeclared)
             }
             Method::DeleteExchange { exchange, if_unused, no_wait } => {
-                self.delete_exchange(&exchange, if_unused).await?;
+                self.exchanges.remove(&exchange);
+                self.context.topology.delete_exchange(&exchange, if_unused).await?;
                 answered(no_wait, Reply::ExchangeDeleted)
             }
             Method::BindExchange { destination, source, routing_key, no_wait, arguments } => {
-                self.bind(Binding::to_exchange(source, destination).routing_key(routing_key), &arguments).await?;
+                self.context
+                    .topology
+                    .bind(Binding::to_exchange(source, destination).routing_key(routing_key), &arguments)
+                    .await?;
                 answered(no_wait, Reply::ExchangeBound)
             }
             Method::UnbindExchange { destination, source, routing_key, no_wait, arguments } => {
-                self.unbind(Binding::to_exchange(source, destination).routing_key(routing_key), &arguments).await?;
+                self.context
+                    .topology
+                    .unbind(Binding::to_exchange(source, destination).routing_key(routing_key), &arguments)
+                    .await?;
                 answered(no_wait, Reply::ExchangeUnbound)
             }
             Method::DeclareQueue { queue, passive: true, no_wait, .. } => {
-                answered(no_wait, self.declare_queue_passive(queue).await?)
+                let queue = self.context.topology.declare_queue_passive(self.resolve_queue_name(queue)?).await?;
+                answered(no_wait, self.declared(queue))
             }
             Method::DeclareQueue { queue, durable, exclusive, auto_delete, no_wait, arguments, .. } => {
                 let flags = QueueFlags { durable, exclusive, auto_delete };
-                answered(no_wait, self.declare_queue(queue, flags, &arguments).await?)
+                let declared = self.context.topology.declare_queue(queue, flags, &arguments).await?;
+                answered(no_wait, self.declared(declared.queue))
             }
             Method::BindQueue { queue, exchange, routing_key, no_wait, arguments } => {
                 let binding = self.queue_binding(queue, exchange, routing_key)?;
-                self.bind(binding, &arguments).await?;
+                self.context.topology.bind(binding, &arguments).await?;
                 answered(no_wait, Reply::QueueBound)
             }
             Method::UnbindQueue { queue, exchange, routing_key, arguments } => {
                 let binding = self.queue_binding(queue, exchange, routing_key)?;
-                self.unbind(binding, &arguments).await?;
+                self.context.topology.unbind(binding, &arguments).await?;
                 Some(Reply::QueueUnbound)
             }
-            Method::PurgeQueue { queue, no_wait } => answered(no_wait, self.purge(queue).await?),
+            Method::PurgeQueue { queue, no_wait } => {
+                let purged = self.context.topology.purge(self.resolve_queue_name(queue)?).await?;
+                answered(no_wait, Reply::QueuePurged { messages: saturated(purged) })
+            }
             Method::DeleteQueue { queue, if_unused, if_empty, no_wait } => {
-                answered(no_wait, self.delete_queue(queue, if_unused, if_empty).await?)
+                let deleted =
+                    self.context.topology.delete_queue(self.resolve_queue_name(queue)?, if_unused, if_empty).await?;
+                answered(no_wait, Reply::QueueDeleted { messages: saturated(deleted) })
             }
             Method::Qos { prefetch_bytes, prefetch_count, global } => {
                 self.set_prefetch(prefetch_bytes, prefetch_count, global).await?;

@@ -9,6 +9,7 @@ use crate::connection::Content;
 use crate::error::{Code, Failure};
 use crate::message::inbound;
 use crate::mutation::{Operation, Outcome, Request};
+use crate::topology::queues::consumable_name;
 
 impl Channel {
     /// Runs a request, or defers it until the commit.
@@ -61,8 +62,7 @@ impl Channel {
         headers: &Table,
     ) -> Result<(Request, Client), Failure> {
         let request = Request::parse(operation, &queue, headers)?;
-        let queue = self.resolve_consumable_name(queue)?;
-        let (_, client) = self.find_queue(&queue).await?;
+        let (_, client) = self.context.topology.find_queue(&consumable_name(queue)?).await?;
         Ok((request, client))
     }
 

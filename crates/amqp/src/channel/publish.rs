@@ -4,7 +4,6 @@ use dwell_client::{Error, ErrorReason};
 use futures::FutureExt as _;
 
 use super::confirms::PublishInfo;
-use super::queues::DIRECT_REPLY_TO;
 use super::state::{Channel, CloseReason};
 use super::transaction::{PendingMutation, Transaction, commit_atomically, split_acks};
 use crate::codec::{MethodId, Reply};
@@ -14,6 +13,7 @@ use crate::message::celery_delay;
 use crate::message::delay::Delay;
 use crate::message::inbound;
 use crate::mutation::Operation;
+use crate::topology::queues::DIRECT_REPLY_TO;
 
 /// The method ID of `basic.publish`. It identifies the failed method when a publish error is reported asynchronously.
 const PUBLISH: MethodId = MethodId { class: 60, method: 40 };
@@ -150,7 +150,7 @@ impl Channel {
                 Ok(true)
             }
             Err(Error::Rejected { .. }) => Ok(false),
-            Err(Error::PermissionDenied(_)) if self.is_internal(&info.exchange).await => {
+            Err(Error::PermissionDenied(_)) if self.context.topology.is_internal(&info.exchange).await => {
                 let subject = format!("cannot publish to internal exchange '{}'", info.exchange);
                 Err(Failure::about(Code::AccessRefused, &subject, ""))
             }

@@ -10,7 +10,7 @@ use dwell_pools::{DeliveryMemory, Flow};
 use tokio_util::sync::CancellationToken;
 
 use super::confirms::{Confirms, PendingPublishes};
-use super::consumers::{Consumers, UNLIMITED};
+use super::consumers::Consumers;
 use super::final_rejects::FinalRejects;
 use super::transaction::{Transaction, TransactionMemory};
 use super::unsettled_count::UnsettledCount;
@@ -18,12 +18,13 @@ use crate::auth::account::Account;
 use crate::codec::Reply;
 use crate::connection::Negotiated;
 use crate::delivery::consumer_budget::{ConsumerBudget, UnackedMemory};
+use crate::delivery::credit_window::UNLIMITED;
 use crate::delivery::settlements::Settlements;
 use crate::delivery::unacked::{Unacked, UnackedDelivery};
 use crate::error::Failure;
 use crate::io::outbox::{Disconnected, Outbox};
 use crate::metrics::Metrics;
-use crate::topology::exclusive_queues::ExclusiveQueues;
+use crate::topology::Topology;
 
 /// The maximum number of commands or consumer events to handle before flushing the output.
 pub(super) const BATCH_MAX: usize = 256;
@@ -37,8 +38,8 @@ pub struct ChannelContext {
     pub address: Option<SocketAddr>,
     /// The negotiated limits and client capabilities.
     pub terms: Negotiated,
-    /// The connection's exclusive queues.
-    pub exclusive: ExclusiveQueues,
+    /// The connection's view of the queues and exchanges.
+    pub topology: Topology,
     /// The number of unsettled deliveries on the connection.
     pub unsettled: Arc<AtomicUsize>,
     /// The memory pool for outgoing deliveries.
@@ -56,7 +57,7 @@ pub struct ChannelContext {
 impl ChannelContext {
     /// Returns the client for calls that the audit log attributes to this connection.
     pub(super) fn client(&self) -> Client {
-        self.account.client_for(self.address)
+        self.topology.client().clone()
     }
 
     /// Creates a handle for reserving delivery memory. Its reservations count toward this user's memory quota.

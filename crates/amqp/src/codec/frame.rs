@@ -88,10 +88,8 @@ pub(super) fn write_frame(into: &mut BytesMut, kind: FrameKind, channel: u16, wr
     into.put_u8(END);
 }
 
-/// Writes a heartbeat frame.
-pub fn write_heartbeat(into: &mut BytesMut) {
-    write_frame(into, FrameKind::Heartbeat, 0, |_| {});
-}
+/// A heartbeat frame.
+pub const HEARTBEAT: &[u8] = &[FrameKind::Heartbeat as u8, 0, 0, 0, 0, 0, 0, END];
 
 /// Writes a content header, followed by the body in frames of at most `frame_bytes_max` bytes. An empty body produces
 /// no body frames.

@@ -26,6 +26,7 @@ pub struct ConsumerBudget {
 /// The burst credit of one consumer, released on drop.
 #[derive(Debug)]
 pub struct BurstCredit {
+    /// The number of deliveries.
     pub messages: usize,
     _share: Share<User>,
 }

@@ -13,9 +13,11 @@ const SHORT_TTL_MS: i64 = 1000;
 /// The queue that a delivery came from, as of the `basic.consume` or `basic.get` that requested the delivery.
 #[derive(Debug)]
 pub struct SourceQueue {
+    /// The queue's name.
     pub name: String,
     /// The ID, which distinguishes the queue from a later one with the same name.
     pub id: u64,
+    /// The requeued messages that the queue delays.
     pub retry: DelayedRetry,
     /// The time after which an unacknowledged delivery closes the channel.
     pub timeout: Option<Duration>,

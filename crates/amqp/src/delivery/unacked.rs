@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_client::Delivery;
+use dwell_client::{Delivery, Message};
 use tokio::time::Instant;
 
 use super::source_queue::SourceQueue;
@@ -18,6 +18,7 @@ pub struct UnackedDelivery {
     /// The underlying Dwell delivery, which holds the lease on the message. It is boxed because it is large, and moves
     /// through several collections.
     pub delivery: Box<Delivery>,
+    /// The queue that the message came from.
     pub source: Arc<SourceQueue>,
     /// The time at which the consumer timeout expires, if there is one.
     pub deadline: Option<Instant>,
@@ -25,6 +26,20 @@ pub struct UnackedDelivery {
     pub consumer: Option<u64>,
     /// Whether the client may have been busy with another message when this one arrived.
     pub may_be_buffered: bool,
+}
+
+impl UnackedDelivery {
+    /// Starts the consumer timeout, and frees the message's contents. Only the lease is needed to settle it.
+    pub fn new(tag: u64, mut delivery: Delivery, source: Arc<SourceQueue>, consumer: Option<u64>) -> UnackedDelivery {
+        delivery.message = Message::default();
+        delivery.deaths = Vec::new();
+        delivery.exchange = String::new();
+        delivery.routing_key = String::new();
+        delivery.group = String::new();
+
+        let deadline = source.timeout.map(|timeout| Instant::now() + timeout);
+        UnackedDelivery { tag, delivery: Box::new(delivery), source, deadline, consumer, may_be_buffered: false }
+    }
 }
 
 /// Extends the leases of `basic.get` deliveries, so that they do not expire while the channel is open.

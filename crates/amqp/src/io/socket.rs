@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::shutdown::with_grace_period;
-use crate::codec::{PROTOCOL_HEADER, write_heartbeat};
+use crate::codec::PROTOCOL_HEADER;
 
 /// The capacity of a socket's write queue, in chunks.
 pub const CHUNKS: usize = 8;
@@ -88,29 +88,47 @@ impl Reader {
     }
 }
 
+/// The frame that is sent while a connection is idle.
+#[derive(Debug)]
+pub struct Heartbeat {
+    frame: &'static [u8],
+    timeout_ms: AtomicU32,
+}
+
+impl Heartbeat {
+    /// Creates a heartbeat that is turned off.
+    pub fn new(frame: &'static [u8]) -> Arc<Heartbeat> {
+        Arc::new(Heartbeat { frame, timeout_ms: AtomicU32::new(0) })
+    }
+
+    /// Sets the time after which the client gives up on a silent server, or 0 for never. It applies from the next write.
+    pub fn set_timeout_ms(&self, timeout_ms: u32) {
+        self.timeout_ms.store(timeout_ms, Ordering::Relaxed);
+    }
+
+    /// Returns the client's timeout, if it has one.
+    pub fn timeout(&self) -> Option<Duration> {
+        let timeout_ms = self.timeout_ms.load(Ordering::Relaxed);
+        (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()))
+    }
+}
+
 /// Writes `chunks` to the socket, and sends heartbeats while the connection is idle. During shutdown, a write times out
 /// if the client is not reading.
 pub async fn write(
     mut socket: WriteHalf<Socket>,
     mut chunks: mpsc::Receiver<Bytes>,
-    heartbeat_s: Arc<AtomicU16>,
+    heartbeat: Arc<Heartbeat>,
     written_bytes: Arc<AtomicUsize>,
     stopping: CancellationToken,
 ) -> io::Result<()> {
     let mut batch = Vec::with_capacity(CHUNKS);
     loop {
-        let idle = match heartbeat_s.load(Ordering::Relaxed) {
-            0 => Duration::MAX,
-            heartbeat_s => Duration::from_secs(heartbeat_s.into()) / 2,
-        };
+        let idle = heartbeat.timeout().map_or(Duration::MAX, |timeout| timeout / 2);
         match timeout(idle, chunks.recv_many(&mut batch, CHUNKS)).await {
             Ok(0) => return socket.shutdown().await,
             Ok(_) => {}
-            Err(_) => {
-                let mut heartbeat = BytesMut::new();
-                write_heartbeat(&mut heartbeat);
-                batch.push(heartbeat.freeze());
-            }
+            Err(_) => batch.push(Bytes::from_static(heartbeat.frame)),
         }
         // Merge small chunks, because copying them is cheaper than making one system call per chunk.
         if batch.len() > 1 && batch.iter().map(Bytes::len).sum::<usize>() <= BUFFER_BYTES_MAX {

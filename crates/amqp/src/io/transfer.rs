@@ -3,20 +3,16 @@
 //! While a transfer is pending, the gateway holds the message's lease but not its content. The content is fetched when
 //! memory becomes available and the client is ready to receive it.
 
-use std::time::Duration;
-
 use bytes::{Bytes, BytesMut};
-use dwell_client::{Client, Consistency, Delivery, Error, Handle, StoredMessage};
+use dwell_client::{Client, Delivery, Error, StoredMessage};
 use dwell_pools::{ALLOWANCE_BYTES, Payload};
 
 use crate::codec::{Delivered, OVERHEAD_BYTES, Reply, write_content};
+use crate::delivery::deferred::DeferredMessage;
 use crate::message::outbound;
 
 /// The typical size of the method and header frames of a delivery.
 const FRAMING_BYTES: usize = 256;
-/// The timeout for fetching a message from the nearest replica. After the timeout, the message is fetched from the
-/// leader.
-const REPLICA_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The AMQP method that is sent before the content of a delivered message.
 #[derive(Debug, Clone)]
@@ -44,15 +40,12 @@ pub fn size_of(delivery: &Delivery) -> usize {
 
 /// The frames of one delivery.
 pub struct Frames {
-    client: Client,
-    handle: Handle,
+    message: DeferredMessage,
     announcement: DeliveryMethod,
     delivered: Delivered,
     /// The `x-delivery-count` header, if any.
     delivery_count: Option<u32>,
     due_at_ms: i64,
-    /// The message, if it is small enough to keep in memory until it is sent.
-    kept: Option<StoredMessage>,
     channel: u16,
     frame_bytes_max: usize,
 }
@@ -67,36 +60,14 @@ impl Frames {
         tag: u64,
         (channel, frame_bytes_max): (u16, usize),
     ) -> Frames {
-        let kept = (delivery.omitted_bytes == 0 && size_of(delivery) <= ALLOWANCE_BYTES).then(|| StoredMessage {
-            message: Some(delivery.message.clone()),
-            exchange: delivery.exchange.clone(),
-            routing_key: delivery.routing_key.clone(),
-            deaths: delivery.deaths.clone(),
-            published_at_ms: delivery.published_at_ms,
-            ..StoredMessage::default()
-        });
         Frames {
-            client,
-            handle: delivery.handle.clone(),
+            message: DeferredMessage::new(client, delivery),
             announcement,
             delivered: outbound::delivered(delivery, tag),
             delivery_count,
             due_at_ms: delivery.due_at_ms,
-            kept,
             channel,
             frame_bytes_max: frame_bytes_max.min(ALLOWANCE_BYTES),
-        }
-    }
-
-    async fn fetch(&mut self) -> Result<StoredMessage, Error> {
-        if let Some(kept) = self.kept.take() {
-            return Ok(kept);
-        }
-        // A stale read from any replica is safe, because the content of a message never changes.
-        let replica = self.client.with_consistency(Consistency::Stale);
-        match tokio::time::timeout(REPLICA_TIMEOUT, replica.get_message(&self.handle)).await {
-            Ok(Ok(stored)) => Ok(stored),
-            _ => self.client.get_message(&self.handle).await,
         }
     }
 }
@@ -105,10 +76,7 @@ impl Payload for Frames {
     type Error = Error;
 
     async fn load(&mut self) -> Result<Option<Bytes>, Error> {
-        let stored = match self.fetch().await {
-            Err(Error::NotFound(_)) => return Ok(None),
-            stored => stored?,
-        };
+        let Some(stored) = self.message.load().await? else { return Ok(None) };
         let StoredMessage { message, exchange, routing_key, deaths, published_at_ms, .. } = stored;
         let message = message.unwrap_or_default();
         let history = outbound::History {

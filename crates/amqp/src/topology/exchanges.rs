@@ -1,9 +1,9 @@
-//! Handlers for the AMQP methods that manage exchanges and bindings.
+//! Declares and deletes exchanges and bindings.
 
 use dwell_client::{Binding, Client, Destination, Error, Exchange, ExchangeKind};
 
 use super::queues::{DIRECT_REPLY_TO, RESERVED_PREFIX, queue_error, strip_newlines};
-use super::state::Channel;
+use super::state::Topology;
 use crate::arguments::binding::{binding_signature, binding_with_arguments};
 use crate::arguments::equivalence::{self, exchange_signature};
 use crate::arguments::exchange::{ExchangeFlags, alternate_exchange, exchange_kind, exchange_settings, predeclared};
@@ -11,8 +11,9 @@ use crate::codec::Table;
 use crate::error::{Code, Failure};
 use crate::mutation::Operation;
 
-impl Channel {
-    pub(super) async fn declare_exchange_passive(&mut self, exchange: String) -> Result<(), Failure> {
+impl Topology {
+    /// Checks that an exchange exists.
+    pub async fn declare_exchange_passive(&self, exchange: String) -> Result<(), Failure> {
         let exchange = strip_newlines(exchange);
         reject_default_exchange(&exchange)?;
         // Some clients, such as aio-pika, look up an exchange before they publish to it.
@@ -22,8 +23,9 @@ impl Channel {
         self.require_exchange(&exchange).await
     }
 
-    pub(super) async fn declare_exchange(
-        &mut self,
+    /// Creates an exchange of the type `kind`, or checks that an existing one is equivalent.
+    pub async fn declare_exchange(
+        &self,
         exchange: String,
         kind: &str,
         flags: ExchangeFlags,
@@ -41,7 +43,7 @@ impl Channel {
                 _ => failure,
             })?;
         }
-        let client = &self.context.client();
+        let client = &self.client;
         if predeclared(&exchange).is_some()
             && let Some(existing) = client.find_exchange(&exchange).await?
         {
@@ -66,23 +68,13 @@ impl Channel {
         Ok(())
     }
 
-    /// Checks that the exchange of a publish exists. All earlier publishes share the result, so a burst of unroutable
-    /// messages needs only one lookup.
-    pub(super) async fn check_exchange(&mut self, exchange: &str) -> Result<(), Failure> {
-        if !exchange.is_empty() && !self.exchanges.contains(exchange) {
-            self.require_exchange(exchange).await?;
-            self.exchanges.insert(exchange.to_owned());
-        }
-        Ok(())
-    }
-
     /// Checks that an exchange exists, creating it if it is a standard `amq.*` exchange.
     ///
     /// # Errors
     ///
     /// Returns `NOT_FOUND` if the exchange does not exist.
-    async fn require_exchange(&mut self, exchange: &str) -> Result<(), Failure> {
-        let client = &self.context.client();
+    pub async fn require_exchange(&self, exchange: &str) -> Result<(), Failure> {
+        let client = &self.client;
         if client.find_exchange(exchange).await?.is_none() {
             let Some(settings) = predeclared(exchange) else {
                 return Err(Failure::about(Code::NotFound, &format!("no exchange '{exchange}'"), ""));
@@ -93,11 +85,12 @@ impl Channel {
     }
 
     /// Returns true if the exchange is internal. Returns false if the lookup fails.
-    pub(super) async fn is_internal(&mut self, exchange: &str) -> bool {
-        matches!(self.context.client().find_exchange(exchange).await, Ok(Some(found)) if found.internal)
+    pub async fn is_internal(&self, exchange: &str) -> bool {
+        matches!(self.client.find_exchange(exchange).await, Ok(Some(found)) if found.internal)
     }
 
-    pub(super) async fn delete_exchange(&mut self, exchange: &str, if_unused: bool) -> Result<(), Failure> {
+    /// Deletes an exchange if it exists.
+    pub async fn delete_exchange(&self, exchange: &str, if_unused: bool) -> Result<(), Failure> {
         let exchange = strip_newlines(exchange.to_owned());
         let exchange = exchange.as_str();
         reject_default_exchange(exchange)?;
@@ -105,8 +98,7 @@ impl Channel {
             let reason = format!("exchange name '{exchange}' contains reserved prefix 'amq.*'");
             return Err(Failure::access_refused(reason));
         }
-        self.exchanges.remove(exchange);
-        match self.context.client().delete_exchange(exchange, if_unused).await {
+        match self.client.delete_exchange(exchange, if_unused).await {
             Ok(()) | Err(Error::NotFound(_)) => Ok(()),
             Err(Error::FailedPrecondition(_)) => {
                 Err(Failure::about(Code::PreconditionFailed, &format!("exchange '{exchange}'"), " in use"))
@@ -115,36 +107,19 @@ impl Channel {
         }
     }
 
-    /// Builds a binding from an exchange to a queue. If `queue` and `routing_key` are both empty, both default to the
-    /// name of the last declared queue.
-    pub(super) fn queue_binding(
-        &self,
-        queue: String,
-        exchange: String,
-        routing_key: String,
-    ) -> Result<Binding, Failure> {
-        let uses_default_key = queue.is_empty() && routing_key.is_empty();
-        let queue = self.resolve_queue_name(queue)?;
-        if queue.starts_with(DIRECT_REPLY_TO) {
-            return Err(Failure::about(
-                Code::AccessRefused,
-                &format!("operation not permitted on queue '{queue}'"),
-                "",
-            ));
-        }
-        let routing_key = if uses_default_key { queue.clone() } else { routing_key };
-        Ok(Binding::to_queue(exchange, queue).routing_key(routing_key))
-    }
-
     /// Checks that this connection may use a binding's destination, and returns the client that reaches it.
-    async fn client_for(&mut self, binding: &Binding) -> Result<Client, Failure> {
+    async fn client_for(&self, binding: &Binding) -> Result<Client, Failure> {
         match &binding.destination {
+            Destination::Queue(queue) if queue.starts_with(DIRECT_REPLY_TO) => {
+                Err(Failure::about(Code::AccessRefused, &format!("operation not permitted on queue '{queue}'"), ""))
+            }
             Destination::Queue(queue) => Ok(self.find_queue(queue).await?.1),
-            Destination::ToExchange(_) => Ok(self.context.client()),
+            Destination::ToExchange(_) => Ok(self.client.clone()),
         }
     }
 
-    pub(super) async fn bind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
+    /// Adds a binding, whose identity includes its arguments.
+    pub async fn bind(&self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
         let client = self.client_for(&binding).await?;
         let plain = normalize(binding, arguments)?;
         self.require_exchange(&plain.exchange).await?;
@@ -154,7 +129,7 @@ impl Channel {
         let binding = match binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments) {
             Ok(binding) => binding,
             // Only headers exchanges interpret the arguments.
-            Err(invalid) => match self.context.client().find_exchange(&plain.exchange).await? {
+            Err(invalid) => match self.client.find_exchange(&plain.exchange).await? {
                 Some(source) if source.kind() == ExchangeKind::Headers => return Err(invalid),
                 _ => plain,
             },
@@ -167,7 +142,8 @@ impl Channel {
         }
     }
 
-    pub(super) async fn unbind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
+    /// Removes the binding with these arguments if it exists.
+    pub async fn unbind(&self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
         let client = self.client_for(&binding).await?;
         let plain = normalize(binding, arguments)?;
         let binding = binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments).unwrap_or(plain);
