@@ -17,7 +17,7 @@ use crate::forms::{Amqp, Binding, Exchange, Policy};
 use crate::json::tidy;
 use crate::plan::Plan;
 use crate::secrets::{self, Secret};
-use crate::state::{NamespaceState, own_settings};
+use crate::state::{NamespaceState, declaration, own_settings};
 
 /// A namespace in the form of a file.
 #[derive(Debug)]
@@ -28,6 +28,8 @@ pub struct Export {
     pub json: Value,
     /// The push queues whose secrets must be added before the file can create them elsewhere.
     pub queues_with_secrets: Vec<String>,
+    /// The calendars whose holidays must be imported again after the file has created them elsewhere.
+    pub calendars_with_imports: Vec<String>,
 }
 
 /// Returns the objects that the user may see in the client's namespace, as a file named `name`. Applying that file
@@ -54,15 +56,16 @@ pub fn write(state: NamespaceState, name: &str, applied_version: u32, now: Syste
 
     let has_secrets = |queue: &&Queue| own_settings(queue).push.as_ref().is_some_and(secrets::are_omitted);
     let queues_with_secrets = state.queues.values().filter(has_secrets).map(|queue| queue.name.clone()).collect();
+    let has_imports = |calendar: &&v1::Calendar| calendar.imported.as_ref().is_some_and(|it| !it.dates.is_empty());
+    let calendars_with_imports = state.calendars.values().filter(has_imports).map(|it| it.name.clone()).collect();
     check_round_trip(&text, state, now)?;
-    Ok(Export { text, json: json!(document), queues_with_secrets })
+    Ok(Export { text, json: json!(document), queues_with_secrets, calendars_with_imports })
 }
 
 fn document_of(state: &NamespaceState) -> Result<Document> {
     let mut document = Document::default();
     for (name, calendar) in &state.calendars {
-        let definition = calendar.definition.clone().unwrap_or_default();
-        document.calendars.insert(name.clone(), tidy(CalendarDefinition::from(definition)));
+        document.calendars.insert(name.clone(), tidy(CalendarDefinition::from(declaration(calendar))));
     }
     for policy in &state.policies.policies {
         let section = if policy.operator { &mut document.operator_policies } else { &mut document.policies };

@@ -107,3 +107,8 @@ pub(crate) fn own_settings(queue: &Queue) -> v1::QueueSettings {
 pub(crate) fn holding_queue(exchange: &str) -> String {
     format!("{exchange}@delayed")
 }
+
+/// Returns a calendar's definition without its imported dates.
+pub(crate) fn declaration(calendar: &v1::Calendar) -> v1::CalendarDefinition {
+    calendar.declaration.as_ref().or(calendar.definition.as_ref()).cloned().unwrap_or_default()
+}

@@ -13,10 +13,10 @@ const formatLocal = ({ at, utc_offset_seconds: offset }: DueTime) =>
   `${formatWeekday(toMs(at) + offset * SECOND)} ${formatTime(at, offset)}`;
 
 /** The times at which a calendar is open next, in its own time zone. */
-export function Openings({ calendar: { name, version, changes_at } }: { calendar: Calendar }) {
+export function Openings({ calendar: { name, updated_at, changes_at } }: { calendar: Calendar }) {
   const params = { path: { calendar: name }, query: { next_max: ROWS } };
   const load = () => read(api.GET("/api/v1/calendars/{calendar}/preview", { params }));
-  const resource = useResource(["openings", name, version, changes_at], load, { pollMs: SLOW_POLL_MS });
+  const resource = useResource(["openings", name, updated_at, changes_at], load, { pollMs: SLOW_POLL_MS });
   return (
     <Card title="Next openings">
       <Loaded resource={resource}>

@@ -296,17 +296,21 @@ fn a_calendar_is_compared_regardless_of_order_and_survives_an_export() {
 }
 
 #[test]
-fn imported_dates_are_no_difference_and_are_exported() {
+fn imported_dates_are_no_difference_and_stay_out_of_an_export() {
     let mut namespace = Namespace::with(OFFICE);
     let office = namespace.state.calendars.get_mut("office").unwrap();
     office.declaration = office.definition.clone();
     let holiday = v1::DateEntry { date: "2027-12-25".to_owned(), ..Default::default() };
+    office.imported = Some(v1::ImportedDates { dates: vec![holiday.clone()], ..Default::default() });
     office.definition.as_mut().unwrap().dates.push(holiday);
 
     assert_eq!(namespace.changes(2, OFFICE, true), [""; 0]);
     let changes = namespace.changes(2, &OFFICE.replace("17:00", "18:00"), true);
     assert!(changes[0].contains("18:00") && !changes[0].contains("2027-12-25"), "{changes:?}");
-    assert!(snapshot::write(namespace.state.clone(), "shop", 0, now()).unwrap().text.contains("2027-12-25"));
+
+    let export = snapshot::write(namespace.state.clone(), "shop", 0, now()).unwrap();
+    assert!(!export.text.contains("2027-12-25"));
+    assert_eq!(export.calendars_with_imports, ["office"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::Planner;
 use crate::json::{differences, tidy};
 use crate::object::Action;
+use crate::state::declaration;
 
 impl Planner {
     pub(super) fn calendar(&mut self, name: &str, wanted: &v1::CalendarDefinition) -> Result<Action> {
@@ -20,10 +21,8 @@ impl Planner {
             return Ok(Action::Create);
         };
 
-        // An exported file lists the imported dates as well.
-        let current = existing.definition.clone().unwrap_or_default();
-        let declared = existing.declaration.clone().unwrap_or_else(|| current.clone());
-        if precheck::is_same_calendar(&declared, wanted) || precheck::is_same_calendar(&current, wanted) {
+        let declared = declaration(existing);
+        if precheck::is_same_calendar(&declared, wanted) {
             self.warnings.extend(existing.warnings.iter().map(|warning| format!("calendar {name}: {warning}")));
             return Ok(Action::Keep);
         }

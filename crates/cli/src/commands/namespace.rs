@@ -178,6 +178,9 @@ async fn export(client: &Client, file_name: &str, format: OutputFormat) -> anyho
     for queue in &export.queues_with_secrets {
         output::notice(format, &format!("queue {queue}: add its push secrets to create it in another namespace"));
     }
+    for calendar in &export.calendars_with_imports {
+        output::notice(format, &format!("calendar {calendar}: import its holidays again in another namespace"));
+    }
 
     if format == OutputFormat::Json {
         return output::line(export.json);

@@ -13,11 +13,12 @@ const VALUES_MAX: usize = 16;
 const VALUE_BYTES_MAX: usize = 256;
 const MORE: &str = "…";
 /// The fields of a record that name what a call was about.
-const NAMES: [&str; 6] = [
+const NAMES: [&str; 7] = [
     "/queue",
     "/arguments/exchange",
     "/arguments/binding/exchange",
     "/arguments/schedule",
+    "/arguments/calendar",
     "/arguments/user",
     "/arguments/name",
 ];

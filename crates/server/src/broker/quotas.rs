@@ -88,7 +88,7 @@ impl WriteAdmission {
         Ok(())
     }
 
-    /// Rejects an import while a watermark blocks publishes, unless it only removes dates.
+    /// Rejects an import while a watermark blocks publishes, unless it removes all imported dates.
     pub(super) fn check_import(&self, import: &ImportDates) -> Result<(), Exhausted> {
         if import.imported.dates.is_empty() { Ok(()) } else { self.watermarks.check(self.executor.group()) }
     }

@@ -16,6 +16,7 @@ use dwell_holidays::{FILE_BYTES_MAX, Holidays, Pattern, Selection};
 use jiff::Timestamp;
 use jiff::tz::Offset;
 
+use self::coverage::{Coverage, earlier_year};
 use self::summary::{Change, Summary};
 use super::dates;
 use super::hours::Hours;
@@ -55,7 +56,7 @@ pub struct ImportArguments {
     /// First year to import [default: the current year]
     #[arg(long, value_name = "YEAR", value_parser = value_parser!(i16).range(1970..=9999))]
     first_year: Option<i16>,
-    /// Last year for which the imported dates are complete [default: the last year that all files cover]
+    /// Last year for which the imported dates are complete [default: the earliest end of the imported files]
     #[arg(long, value_name = "YEAR")]
     last_year_covered: Option<u32>,
     /// Remove the dates of earlier imports; without a file, do only that
@@ -89,11 +90,15 @@ pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow
         dates: dates::merge(&kept.dates, &summary.dates),
         last_year_covered: arguments
             .last_year_covered
-            .unwrap_or_else(|| coverage::last_year(&kept, &summary.dates, summary.last_year_covered)),
+            .unwrap_or_else(|| earlier_year(kept.last_year_covered, summary.last_year_covered)),
         version: current.version,
     };
 
-    summary.last_year_covered = imported.last_year_covered;
+    let coverage = Coverage {
+        file_year: arguments.last_year_covered.unwrap_or(summary.last_year_covered),
+        imported_year: imported.last_year_covered,
+        declared_year: declaration(&stored).last_year_covered,
+    };
     let mut change = Change::between(calendar, &current, &imported);
     change.warnings = if arguments.dry_run || !change.is_needed {
         preview(&client, &stored, &imported).await?
@@ -103,6 +108,8 @@ pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow
     };
 
     change.warnings.extend(overridden(&stored, &summary.dates));
+    change.warnings.extend(coverage.warning());
+    summary.last_year_covered = coverage.year();
     summary.change = Some(change);
     summary.print(global.output)
 }
@@ -128,8 +135,7 @@ fn declaration(calendar: &Calendar) -> CalendarDefinition {
 /// Has the server check the calendar as it would be after an import, and returns its warnings.
 async fn preview(client: &Client, calendar: &Calendar, imported: &ImportedDates) -> anyhow::Result<Vec<String>> {
     let mut definition = declaration(calendar);
-    let years = [definition.last_year_covered, imported.last_year_covered];
-    definition.last_year_covered = years.into_iter().filter(|year| *year != 0).min().unwrap_or(0);
+    definition.last_year_covered = earlier_year(definition.last_year_covered, imported.last_year_covered);
     definition.dates = dates::merge(&imported.dates, &definition.dates);
 
     let request = PreviewCalendarRequest { definition: Some(definition), ..PreviewCalendarRequest::default() };

@@ -1,52 +1,58 @@
-//! Decides how far the dates of several imports reach.
+//! How far a calendar's dates reach after an import.
+//!
+//! Nothing tells next year's file from one with other holidays, such as regional ones. The earliest end therefore
+//! applies, so that a calendar warns too early rather than never.
 
-use dwell_client::{DateEntry, ImportedDates};
+/// The last years covered, where 0 means that there is no end.
+#[derive(Debug, Clone, Copy)]
+pub struct Coverage {
+    pub file_year: u32,
+    /// The year of all imported dates, including the file's.
+    pub imported_year: u32,
+    pub declared_year: u32,
+}
 
-/// Returns the last year covered after a file with the dates `added`, which ends in `file_year`, joins `earlier`.
-///
-/// A file that continues the earlier ones extends their coverage. One that lacks their dates for a year that it covers
-/// has other holidays, such as regional ones, and the calendar is then complete only until the first file ends.
-pub fn last_year(earlier: &ImportedDates, added: &[DateEntry], file_year: u32) -> u32 {
-    let Some(first_year) = added.first().map(year).filter(|_| earlier.last_year_covered != 0) else { return file_year };
+impl Coverage {
+    /// Returns the calendar's last year covered.
+    pub fn year(self) -> u32 {
+        earlier_year(self.imported_year, self.declared_year)
+    }
 
-    let mut overlap = earlier.dates.iter().filter(|entry| (first_year..=file_year).contains(&year(entry)));
-    let repeats = overlap.all(|entry| added.iter().any(|other| other.date == entry.date));
-    let leaves_gap = first_year > earlier.last_year_covered + 1;
-    if repeats && !leaves_gap {
-        earlier.last_year_covered.max(file_year)
-    } else {
-        earlier.last_year_covered.min(file_year)
+    /// Returns the reason, and the remedy, if the calendar ends before the file.
+    pub fn warning(self) -> Option<String> {
+        let Coverage { file_year, imported_year, declared_year } = self;
+        if imported_year < file_year {
+            return Some(format!(
+                "an earlier import ends in {imported_year}; if this file continues it, import it again with \
+                 --last-year-covered {file_year}"
+            ));
+        }
+        (self.year() < file_year).then(|| {
+            format!("the calendar's declaration ends in {declared_year}; raise or remove its last year covered")
+        })
     }
 }
 
-fn year(entry: &DateEntry) -> u32 {
-    entry.date.split('-').next().and_then(|year| year.parse().ok()).unwrap_or(0)
+/// Returns the earlier of two last years covered.
+pub fn earlier_year(left: u32, right: u32) -> u32 {
+    [left, right].into_iter().filter(|year| *year != 0).min().unwrap_or(0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn entries(dates: &[&str]) -> Vec<DateEntry> {
-        dates.iter().map(|date| DateEntry { date: (*date).to_owned(), ..DateEntry::default() }).collect()
-    }
-
     #[test]
-    fn only_a_file_that_continues_the_earlier_ones_extends_the_coverage() {
-        let earlier =
-            ImportedDates { dates: entries(&["2027-05-01", "2028-05-01"]), last_year_covered: 2028, version: 1 };
-        for (added, expected) in [
-            (&["2029-05-01"][..], 2029),
-            (&["2028-05-01", "2029-05-01"], 2029),
-            (&["2027-05-01"], 2028),
-            (&["2030-05-01"], 2028),
-            (&["2027-08-15"], 2027),
-            (&["2027-08-15", "2028-08-15", "2029-08-15"], 2028),
+    fn the_earliest_end_applies_and_is_explained() {
+        for (imported_year, declared_year, year, cause) in [
+            (2029, 0, 2029, None),
+            (2029, 2030, 2029, None),
+            (2027, 0, 2027, Some("--last-year-covered 2029")),
+            (2029, 2028, 2028, Some("declaration")),
         ] {
-            let added = entries(added);
-            let file_year = year(added.last().unwrap());
-            assert_eq!(last_year(&earlier, &added, file_year), expected, "{added:?}");
-            assert_eq!(last_year(&ImportedDates::default(), &added, file_year), file_year);
+            let coverage = Coverage { file_year: 2029, imported_year, declared_year };
+            assert_eq!((coverage.year(), coverage.warning().is_some()), (year, cause.is_some()));
+            assert!(coverage.warning().zip(cause).is_none_or(|(warning, cause)| warning.contains(cause)));
         }
     }
 }

@@ -56,6 +56,9 @@ impl Change {
         }
 
         let verb = if dry_run { "would be updated" } else { "updated" };
+        if added + changed + removed == 0 {
+            return format!("calendar {calendar}: {verb}: only the last year covered differs");
+        }
         format!("calendar {calendar}: {verb}: {added} added, {changed} changed, {removed} removed")
     }
 }
@@ -68,7 +71,7 @@ impl Summary {
 
     fn text(&self) -> String {
         let mut blocks = Vec::new();
-        if self.dry_run {
+        if self.dry_run && !self.dates.is_empty() {
             blocks.push(dates_table(&self.dates).to_string());
         }
 
