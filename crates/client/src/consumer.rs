@@ -16,6 +16,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use dwell_proto::v1;
 use futures::Stream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -30,6 +31,7 @@ use crate::types::message::milliseconds;
 use self::command::Command;
 use self::driver::{Attachment, Driver};
 pub(crate) use self::multiplexer::SharedStreams;
+use self::settlement::Settlement;
 pub(crate) use self::state::ConsumerState;
 
 /// The capacity of the channel that sends commands to the consumer's background task. Senders wait when it is full.
@@ -169,6 +171,23 @@ impl Consumer {
             return Err(Error::InvalidArgument(problem.into()));
         }
         self.state.command(Command::SetCredit(credit)).await.map_err(|_| Error::Closed)
+    }
+
+    /// Returns a future that completes once the cluster has applied the earlier changes of credit, and so has leased
+    /// the messages that they allow. The deliveries themselves can arrive shortly afterward.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Timeout`] if the retry deadline expires.
+    pub fn flush(&self) -> impl Future<Output = Result<(), Error>> + Send + use<> {
+        let state = self.state.clone();
+        async move {
+            // Extending a lease that cannot exist changes nothing, but is applied in order.
+            match state.settle(v1::Lease::default(), Settlement::Extend { lease_timeout_ms: 0 }).await {
+                Err(Error::LeaseLost) => Ok(()),
+                result => result,
+            }
+        }
     }
 
     /// Permanently stops delivery to this consumer, so that another consumer can take over as the queue's single active

@@ -331,6 +331,14 @@ impl Delivery {
         Delivery::settle_all(deliveries, Settlement::Requeue { delay_ms: delay.map(milliseconds) }).await
     }
 
+    /// Like [`Delivery::requeue_running`], but for multiple deliveries.
+    pub async fn requeue_running_all(
+        deliveries: &[impl Borrow<Delivery>],
+        delay: Option<Duration>,
+    ) -> Result<(), Error> {
+        Delivery::settle_all(deliveries, Settlement::Interrupt { delay_ms: delay.map(milliseconds) }).await
+    }
+
     /// Like [`Delivery::reject`], but rejects several deliveries at once. The messages are dead-lettered in order.
     pub async fn reject_all(deliveries: &[impl Borrow<Delivery>]) -> Result<(), Error> {
         Delivery::settle_all(deliveries, Settlement::Reject { report: None }).await
