@@ -6,6 +6,7 @@
 //! which could deadlock. To prevent this, one connection at a time may exceed the pool's limit.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,10 +31,10 @@ pub struct BodyPool {
     overdraft: Arc<Mutex<()>>,
 }
 
-/// The memory that a connection has reserved for partially received message bodies.
-pub struct Bodies {
+/// The memory that a connection has reserved for partially received message bodies, by channel or link.
+pub struct Bodies<Channel = u16> {
     pool: BodyPool,
-    by_channel: HashMap<u16, Grant>,
+    by_channel: HashMap<Channel, Grant>,
     overdraft: Weak<OwnedMutexGuard<()>>,
 }
 
@@ -49,14 +50,15 @@ impl BodyPool {
     }
 
     /// Creates a tracker for a new connection's memory reservations.
-    pub fn connection(&self) -> Bodies {
+    pub fn connection<Channel>(&self) -> Bodies<Channel> {
         Bodies { pool: self.clone(), by_channel: HashMap::new(), overdraft: Weak::new() }
     }
 }
 
-impl Bodies {
-    /// Reserves memory for the next message body on `channel`, waiting if necessary. This method is cancel safe.
-    pub async fn reserve(&mut self, owner: Owner, channel: u16, bytes: usize) {
+impl<Channel: Copy + Eq + Hash> Bodies<Channel> {
+    /// Reserves memory for the next message body on `channel`, waiting if necessary. It replaces an earlier
+    /// reservation for the same body. This method is cancel safe.
+    pub async fn reserve(&mut self, owner: Owner, channel: Channel, bytes: usize) {
         let BodyPool { shares, overdraft } = &self.pool;
         let overdraw = async {
             match self.overdraft.upgrade() {
@@ -80,14 +82,14 @@ impl Bodies {
 
     /// Attaches the channel's memory reservation to the fully received `body`. The memory is released when the body is
     /// dropped.
-    pub fn complete(&mut self, channel: u16, body: &mut Bytes) {
+    pub fn complete(&mut self, channel: Channel, body: &mut Bytes) {
         if let Some(grant) = self.by_channel.remove(&channel) {
             *body = dwell_pools::guarded(std::mem::take(body), grant);
         }
     }
 
     /// Releases the memory reserved by channels that are no longer receiving a message body.
-    pub fn retain(&mut self, expects_body: impl Fn(u16) -> bool) {
+    pub fn retain(&mut self, expects_body: impl Fn(Channel) -> bool) {
         self.by_channel.retain(|channel, _| expects_body(*channel));
     }
 

@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use bytes::{Bytes, BytesMut};
 use dwell_client::DEFAULT_NAMESPACE;
 
-pub use self::sasl::Credentials;
+pub use self::sasl::{Credentials, parse as parse_sasl};
 use crate::auth::vhost::{self, namespace_of};
 use crate::codec::{Frame, FrameKind, Method, MethodError, MethodId, Properties, Reply, Table, Value};
 use crate::error::{Code, Failure};

@@ -18,7 +18,9 @@
 //! - `channel`: one task per channel, which executes methods against the broker.
 //! - `shared`, `login`: the state of the gateway, and the user of a connection.
 //! - `session`: one task per connection.
+//! - `greeting`: the choice between AMQP 0-9-1 and 1.0.
 //! - `listener`: the default listening sockets.
+//! - [`common`]: what the AMQP 1.0 gateway shares with this one.
 
 pub mod codec;
 mod error;
@@ -37,7 +39,9 @@ mod channel;
 mod shared;
 mod login;
 mod session;
+mod greeting;
 mod listener;
+pub mod common;
 
 use std::sync::Arc;
 
@@ -59,6 +63,7 @@ pub use self::auth::account::Backend;
 pub use self::auth::vhost::{namespace_of, vhost_of};
 pub use self::connection::server_properties::{Identity, ParseIdentityError};
 pub use self::error::{Code, Failure};
+pub use self::greeting::ServeAmqp1;
 pub use self::listener::{DEFAULT_PORT, listen_on_loopback};
 pub use self::message::inbound::imported_message;
 
@@ -67,6 +72,7 @@ use self::auth::vhost::VhostConnections;
 use self::body_pool::BodyPool;
 use self::channel::transaction::TransactionMemory;
 use self::delivery::consumer_budget::ConsumerBudget;
+use self::login::Peer;
 use self::metrics::Metrics;
 use self::shared::Shared;
 
@@ -99,6 +105,8 @@ pub struct GatewayOptions {
     pub accepts_certificates: bool,
     /// The memory pool for outgoing deliveries.
     pub memory: DeliveryMemory,
+    /// The server for AMQP 1.0 clients. If `None`, they are refused.
+    pub serve_amqp1: Option<ServeAmqp1>,
 }
 
 /// A server that accepts AMQP connections and translates AMQP methods into broker requests.
@@ -162,11 +170,16 @@ impl Gateway {
             is_removed,
         };
         // Box the future so that it is compiled once here instead of in every crate that awaits it.
-        Box::pin(serve_all(incoming, Arc::new(shared), stopping))
+        Box::pin(serve_all(incoming, Arc::new(shared), options.serve_amqp1, stopping))
     }
 }
 
-async fn serve_all(mut incoming: Incoming, shared: Arc<Shared>, stopping: CancellationToken) {
+async fn serve_all(
+    mut incoming: Incoming,
+    shared: Arc<Shared>,
+    serve_amqp1: Option<ServeAmqp1>,
+    stopping: CancellationToken,
+) {
     let mut sessions = JoinSet::new();
     let mut is_removed = shared.is_removed.clone();
     let mut closing = stopping.child_token();
@@ -181,7 +194,8 @@ async fn serve_all(mut incoming: Incoming, shared: Arc<Shared>, stopping: Cancel
                     if closing.is_cancelled() && !*is_removed.borrow() {
                         closing = stopping.child_token();
                     }
-                    sessions.spawn(session::serve(connection, shared.clone(), closing.clone()));
+                    let peer = Peer::new(connection.remote(), shared.clone(), closing.clone());
+                    sessions.spawn(greeting::serve(connection, peer, serve_amqp1));
                 }
             }
             Some(_) = sessions.join_next() => {}

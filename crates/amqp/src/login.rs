@@ -83,6 +83,7 @@ impl Peer {
             (Credentials::Certificate, Some(certificate)) => {
                 accounts.log_in_by_certificate(certificate, self.address).await
             }
+            (Credentials::Anonymous, _) => accounts.log_in_anonymously(self.address).await,
             (Credentials::Certificate, None) => Err(Error::Unauthenticated("no client certificate".into())),
         };
         let account = account.map_err(|error| match error {

@@ -5,5 +5,5 @@ pub mod delay;
 mod job_headers;
 pub mod calendar_headers;
 pub mod inbound;
-mod deaths;
+pub mod deaths;
 pub mod outbound;

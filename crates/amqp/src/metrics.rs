@@ -47,7 +47,7 @@ impl Metrics {
     ///
     /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> Result<Metrics, prometheus::Error> {
-        let help = "AMQP channels and connections closed by this node. `code` is the AMQP reply code, such as 403 \
+        let help = "AMQP channels, links and connections closed by this node. `code` is the 0-9-1 reply code, such as 403 \
                     (access refused), 404 (not found), 406 (precondition failed) or 541 (internal error).";
         let closed = registry.counter_by("dwell_amqp_closed_total", help, "code", &["403", "404", "406", "541"])?;
         let help = "AMQP connections that this node dropped without sending `connection.close`. `reason` is \

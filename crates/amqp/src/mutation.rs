@@ -1,7 +1,9 @@
 //! Recalls and reschedules, which a client requests by publishing to a reserved exchange.
 
+mod operation;
 mod outcome;
 mod request;
 
+pub use self::operation::Operation;
 pub use self::outcome::Outcome;
-pub use self::request::{Operation, Request};
+pub use self::request::{MATCH, MESSAGE_ID, Request};

@@ -23,13 +23,10 @@ use crate::codec::{FrameKind, HEARTBEAT, Reply, read_frame};
 use crate::connection::{Command, Connection, Credentials, Event};
 use crate::error::{Code, Failure};
 use crate::io::outbox::Outbox;
-use crate::io::socket::{CHUNKS, Heartbeat, Reader, read_protocol_header, write};
+use crate::io::socket::{CHUNKS, HANDSHAKE_TIMEOUT, Heartbeat, Reader, write};
 use crate::login::{Login, Peer};
 use crate::metrics::Dropped;
-use crate::shared::Shared;
 
-/// The timeout for each handshake phase: sending the protocol header, authenticating and opening the connection.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may keep writing after either side has sent `connection.close`. If the socket were closed while
 /// the client was still sending, the client might not be able to read the close reason.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,16 +81,10 @@ struct Session {
     body_deadline: Instant,
 }
 
-/// Serves a connection until either side closes it.
-pub async fn serve(mut socket: Socket, shared: Arc<Shared>, stopping: CancellationToken) {
-    let peer = Peer::new(socket.remote(), shared.clone(), stopping.clone());
-    let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket, &shared.version_warnings));
-    match stopping.run_until_cancelled(greeting).await {
-        Some(Ok(true)) => {}
-        Some(Ok(false)) => return shared.metrics.dropped(Dropped::Greeting),
-        Some(Err(_)) => return shared.metrics.dropped(Dropped::Handshake),
-        None => return,
-    }
+/// Serves a connection that has asked for AMQP 0-9-1, until either side closes it.
+pub async fn serve(socket: Socket, peer: Peer) {
+    let shared = peer.shared.clone();
+    let stopping = peer.stopping.clone();
     let (reader, writer) = tokio::io::split(socket);
     let (sender, chunks) = mpsc::channel(CHUNKS);
     let heartbeat = Heartbeat::new(HEARTBEAT);

@@ -156,7 +156,7 @@ pub enum Command {
     /// Applies each committed row of the outbox table once. Additional relays for the same table stand by.
     #[command(hide = true)]
     Outbox(outbox::OutboxArguments),
-    /// Run a standalone AMQP 0-9-1 gateway for RabbitMQ clients
+    /// Run a standalone gateway for AMQP 0-9-1 and 1.0 clients
     ///
     /// Nodes can also accept AMQP connections directly; see `dwell server --amqp-address`.
     #[command(hide = true)]

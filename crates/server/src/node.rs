@@ -159,7 +159,9 @@ impl Node {
         let connections = OpenConnections::default();
         let client_incoming = connections.track(client_incoming, ClientProtocol::Grpc);
         let amqp_incoming = amqp_incoming.map(|incoming| connections.track(incoming, ClientProtocol::Amqp));
-        let amqp = AmqpGateway::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
+        let serve_amqp1 = environment.extensions.serve_amqp1;
+        let amqp =
+            AmqpGateway::new(&config, amqp_incoming, serve_amqp1, delivery_memory.clone(), &stopping, &registry)?;
         let api = HttpApi::bind(&config, environment.api_transport.as_deref(), &registry).await?;
         let archived = replicas.clone();
         let find_replica = Box::new(move |group_id| Some(archived.get(group_id)?.resources.group.clone()));

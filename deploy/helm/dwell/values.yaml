@@ -20,7 +20,7 @@ clusterDomain: cluster.local
 # Address to listen on. Use "[::]" for IPv6-only pods.
 listenAddress: "0.0.0.0"
 
-# AMQP 0-9-1 for RabbitMQ clients, on Service port 5671 with TLS or 5672 without. See docs/reference/amqp.md.
+# AMQP 0-9-1 and 1.0, on Service port 5671 with TLS or 5672 without. See docs/reference/amqp.md.
 amqp:
   enabled: false
 

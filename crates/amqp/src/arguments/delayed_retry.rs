@@ -20,9 +20,13 @@ pub enum RequeueCause {
 /// The requeued messages that a queue delays.
 #[derive(Debug, Clone, Copy)]
 pub enum DelayedRetry {
+    /// None of them.
     Disabled,
+    /// All of them.
     All,
+    /// Those that count as *failed*.
     Failed,
+    /// Those that count as *returned*.
     Returned,
 }
 

@@ -22,6 +22,9 @@ const INLINE_BYTES_MAX: u64 = 128 * 1024;
 /// limit, and the gateway does not read from the socket until the login completes.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The name that RabbitMQ gives to a client without credentials.
+const ANONYMOUS_USER: &str = "guest";
+
 /// The Dwell broker that the AMQP gateway forwards requests to.
 pub enum Backend {
     /// A node in the same process. The function takes a client's address and certificate, and returns a broker handle
@@ -92,6 +95,7 @@ enum Secret {
     Password(String),
     /// A client certificate, identified by its expiry time.
     Certificate(SystemTime),
+    None,
 }
 
 impl Accounts {
@@ -134,6 +138,13 @@ impl Accounts {
         let secret = Secret::Certificate(certificate.until);
         let remote = Remote { address: from, certificate: Some(certificate), ..Remote::default() };
         self.enter(remote, client, |client| self.shared(user, secret, client)).await
+    }
+
+    /// Admits a client without credentials if authentication is disabled.
+    pub async fn log_in_anonymously(&self, from: Option<SocketAddr>) -> Result<Arc<Account>, Error> {
+        let client = |remote| self.client(remote, |options| options);
+        let remote = Remote { address: from, ..Remote::default() };
+        self.enter(remote, client, |client| self.shared(ANONYMOUS_USER.to_owned(), Secret::None, client)).await
     }
 
     async fn enter(

@@ -59,6 +59,16 @@ const UNKNOWN: u16 = 0b11;
 impl Properties {
     /// Decodes the property flags and values. Trailing bytes are an error.
     pub fn read(bytes: Bytes) -> Result<Properties, Malformed> {
+        let (properties, rest) = Properties::read_stored(bytes)?;
+        if !rest.is_empty() {
+            return Err(Malformed("content header has trailing bytes after its properties"));
+        }
+        Ok(properties)
+    }
+
+    /// Decodes the properties of a stored message. Also returns the bytes after them, which are the sections of a
+    /// message that was published over AMQP 1.0.
+    pub fn read_stored(bytes: Bytes) -> Result<(Properties, Bytes), Malformed> {
         let mut reader = Reader::new(bytes);
         let flags = reader.short()?;
         if flags & UNKNOWN != 0 {
@@ -84,10 +94,7 @@ impl Properties {
             app_id: text(&mut reader, APP_ID)?,
             cluster_id: text(&mut reader, CLUSTER_ID)?,
         };
-        if !reader.is_empty() {
-            return Err(Malformed("content header has trailing bytes after its properties"));
-        }
-        Ok(properties)
+        Ok((properties, reader.rest().clone()))
     }
 
     /// Encodes the property flags and values. Decoding and then encoding reproduces the original bytes exactly.

@@ -163,6 +163,13 @@ impl Entry {
         self.raw.len()
     }
 
+    /// Returns the value if it is an integer whose type fits in 32 signed bits.
+    pub fn int32(&self) -> Option<i32> {
+        let Value::Integer(number) = self.value else { return None };
+        let tag = self.raw.get(1 + self.name.len())?;
+        i32::try_from(number).ok().filter(|_| b"bBsuI".contains(tag))
+    }
+
     fn read(reader: &mut Reader, depth: usize) -> Result<Entry, Malformed> {
         let before = reader.rest().clone();
         let name = reader.short_bytes()?;
@@ -297,6 +304,12 @@ impl TableWriter {
     /// Appends a 64-bit integer.
     pub fn integer(&mut self, name: &str, value: i64) {
         self.value(name, &Value::Integer(value));
+    }
+
+    /// Appends a 32-bit integer.
+    pub fn int32(&mut self, name: &str, value: i32) {
+        put_short_bytes(&mut self.0, name.as_bytes());
+        put_tagged(&mut self.0, b'I', &value.to_be_bytes());
     }
 
     /// Appends a nested table.

@@ -13,6 +13,8 @@ pub enum Credentials {
     Password { user: String, password: String },
     /// The identity in the client's TLS certificate.
     Certificate,
+    /// No identity, which suffices only if authentication is disabled.
+    Anonymous,
 }
 
 impl std::fmt::Debug for Credentials {
@@ -22,11 +24,16 @@ impl std::fmt::Debug for Credentials {
                 formatter.debug_struct("Password").field("user", user).finish_non_exhaustive()
             }
             Credentials::Certificate => formatter.write_str("Certificate"),
+            Credentials::Anonymous => formatter.write_str("Anonymous"),
         }
     }
 }
 
 /// Parses a SASL response. For the `EXTERNAL` mechanism, the response is ignored.
+///
+/// # Errors
+///
+/// Fails if the mechanism is unknown or the response is malformed.
 pub fn parse(mechanism: &str, response: Bytes) -> Result<Credentials, Failure> {
     let malformed = || Failure::new(Code::SyntaxError, format!("malformed SASL {mechanism} response"));
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| malformed());

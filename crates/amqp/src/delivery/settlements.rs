@@ -24,9 +24,12 @@ pub enum Settlement {
     Ack,
     /// Requeues a message that the client snoozed or never received, without counting a delivery attempt.
     Requeue,
+    /// Like `Requeue`, for a message that the client received and may be processing.
+    Interrupt,
     /// Requeues the message and counts a delivery attempt.
     Retry(RequeueCause),
     /// Like `Retry`, for one of `unsettled` deliveries that the client left behind and may still be processing.
+    #[allow(missing_docs, reason = "the fields are described above")]
     Abandon { cause: RequeueCause, unsettled: usize },
     /// Rejects the message without requeuing it.
     Reject,
@@ -50,6 +53,7 @@ impl Settlement {
         let settled = match self {
             Settlement::Ack => Delivery::ack_all(&deliveries).await,
             Settlement::Requeue => Delivery::requeue_all(&deliveries, retry_delay).await,
+            Settlement::Interrupt => Delivery::requeue_running_all(&deliveries, retry_delay).await,
             Settlement::Retry(_) => Delivery::nack_all(&deliveries, retry_delay).await,
             Settlement::Abandon { unsettled, .. } => Delivery::abandon_all(&deliveries, retry_delay, unsettled).await,
             Settlement::Reject => Delivery::reject_all(&deliveries).await,
@@ -96,6 +100,17 @@ impl Settlements {
         for ((settlement, retry_delay), deliveries) in consumed {
             self.submit(deliveries, settlement, retry_delay);
         }
+    }
+
+    /// Queues a nack for a consumer's deliveries that makes them wait for `delay`, whatever the queue's backoff.
+    pub fn settle_with_delay(&mut self, deliveries: Vec<UnackedDelivery>, settlement: Settlement, delay: Duration) {
+        self.submit(deliveries.into_iter().map(|held| held.delivery).collect(), settlement, Some(delay));
+    }
+
+    /// Returns true if [`Self::next`] has nothing to drive.
+    pub fn is_idle(&self) -> bool {
+        let is_closing = !self.closing.is_empty() || !self.closed.is_empty();
+        self.in_flight.is_empty() && self.received.is_empty() && self.received_in_flight.is_empty() && !is_closing
     }
 
     /// Requeues a delivery that was not sent to the client.

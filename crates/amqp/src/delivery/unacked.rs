@@ -1,6 +1,7 @@
 //! Unacknowledged deliveries.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +64,11 @@ pub struct Unacked {
 }
 
 impl Unacked {
+    /// Returns the tag that was allocated last, or 0.
+    pub fn last_tag(&self) -> u64 {
+        self.last_tag
+    }
+
     /// Allocates the next delivery tag.
     pub fn next_tag(&mut self) -> u64 {
         self.last_tag += 1;
@@ -98,10 +104,15 @@ impl Unacked {
         !self.deadlines.is_empty()
     }
 
+    /// Returns a delivery that has exceeded its consumer timeout.
+    pub fn overdue(&self) -> Option<&UnackedDelivery> {
+        let (_, tag) = self.deadlines.first().filter(|(deadline, _)| *deadline <= Instant::now())?;
+        self.held.get(tag)
+    }
+
     /// Fails with `PRECONDITION_FAILED` if a delivery has exceeded its consumer timeout.
     pub fn check_deadlines(&self, channel: u16) -> Result<(), Failure> {
-        let overdue = self.deadlines.first().filter(|(deadline, _)| *deadline <= Instant::now());
-        let Some(timeout) = overdue.and_then(|(_, tag)| self.held.get(tag)?.source.timeout) else { return Ok(()) };
+        let Some(timeout) = self.overdue().and_then(|held| held.source.timeout) else { return Ok(()) };
         Err(Failure::precondition(format!(
             "delivery acknowledgement on channel {channel} timed out. Timeout value used: {} ms. Acknowledge sooner, \
              or raise 'x-consumer-timeout'",
@@ -133,11 +144,25 @@ impl Unacked {
             taken.extend(std::mem::replace(&mut self.held, rest).into_values());
         }
         taken.push(last);
+        Ok(self.untrack(taken))
+    }
+
+    /// Removes and returns the deliveries with tags in a range that `selects` chooses.
+    pub fn take_where(
+        &mut self,
+        tags: impl RangeBounds<u64>,
+        selects: impl Fn(&UnackedDelivery) -> bool,
+    ) -> Vec<UnackedDelivery> {
+        let taken = self.held.extract_if(tags, |_, held| selects(held)).map(|(_, held)| held).collect();
+        self.untrack(taken)
+    }
+
+    fn untrack(&mut self, taken: Vec<UnackedDelivery>) -> Vec<UnackedDelivery> {
         self.by_consumers -= taken.iter().filter(|held| held.consumer.is_some()).count();
         for entry in taken.iter().filter_map(|held| Some((held.deadline?, held.tag))) {
             self.deadlines.remove(&entry);
         }
-        Ok(taken)
+        taken
     }
 
     /// Removes and returns all deliveries in tag order.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dwell_transport::{Connection as Socket, LogThrottle};
+use dwell_transport::Connection as Socket;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -16,6 +16,8 @@ use tokio_util::sync::CancellationToken;
 use super::shutdown::with_grace_period;
 use crate::codec::PROTOCOL_HEADER;
 
+/// The timeout for each handshake phase: sending the protocol header, authenticating and opening the connection.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The capacity of a socket's write queue, in chunks.
 pub const CHUNKS: usize = 8;
 /// The initial size of a socket read.
@@ -24,30 +26,24 @@ const BUFFER_BYTES_MIN: usize = 1024;
 /// this limit.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
 
-/// Reads the protocol header and returns true if the client speaks AMQP 0-9-1. Otherwise, replies with the supported
-/// protocol header and returns false.
-pub async fn read_protocol_header(socket: &mut Socket, version_warnings: &LogThrottle) -> bool {
-    let mut greeting = [0; PROTOCOL_HEADER.len()];
-    if socket.read_exact(&mut greeting).await.is_err() {
-        return false;
+/// The protocol that a client asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Amqp091,
+    /// AMQP 1.0, with the header that the client sent. Its fifth byte selects plain AMQP, TLS or SASL.
+    Amqp1([u8; 8]),
+    Unknown,
+}
+
+/// Reads the protocol header.
+pub(crate) async fn read_protocol_header(socket: &mut Socket) -> Protocol {
+    let mut header = [0; PROTOCOL_HEADER.len()];
+    match socket.read_exact(&mut header).await.map(|_| header) {
+        // Also accept the AMQP 0-9 protocol header, because that version is compatible.
+        Ok(PROTOCOL_HEADER | [b'A', b'M', b'Q', b'P', 1, 1, 0, 9]) => Protocol::Amqp091,
+        Ok([b'A', b'M', b'Q', b'P', _, 1, 0, 0]) => Protocol::Amqp1(header),
+        _ => Protocol::Unknown,
     }
-    // Also accept the AMQP 0-9 protocol header, because that version is compatible.
-    let is_known = greeting == PROTOCOL_HEADER || greeting == *b"AMQP\x01\x01\x00\x09";
-    // The fifth byte selects plain AMQP, TLS or SASL.
-    if matches!(greeting, [b'A', b'M', b'Q', b'P', _, 1, 0, 0])
-        && let Some(times) = version_warnings.should_log()
-    {
-        tracing::info!(
-            from = socket.remote().address.map(tracing::field::display),
-            times,
-            "refused a client that asked for AMQP 1.0; use an AMQP 0-9-1 client, such as spring-boot-starter-rabbitmq"
-        );
-    }
-    if !is_known {
-        let _ = socket.write_all(&PROTOCOL_HEADER).await;
-        let _ = socket.shutdown().await;
-    }
-    is_known
 }
 
 /// The buffered read half of a client socket.

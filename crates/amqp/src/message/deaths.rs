@@ -87,7 +87,8 @@ fn new_entry(death: &Death, headers: &Table, expiration: Option<Value>) -> Table
     table.finish()
 }
 
-fn reason(death: &Death) -> &'static str {
+/// Returns RabbitMQ's name for the reason of a death.
+pub fn reason(death: &Death) -> &'static str {
     match death.reason() {
         DeathReason::Expired => "expired",
         DeathReason::Rejected => "rejected",

@@ -119,7 +119,8 @@ pub fn rounded_up(name: &str, value: &Value) -> Result<i64, Failure> {
     })
 }
 
-fn now_ms() -> i64 {
+/// Returns the gateway's time, in milliseconds since the Unix epoch.
+pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 

@@ -14,11 +14,14 @@ use crate::arguments::reader::{DURATION_MS_MAX, ZERO_TTL};
 use crate::codec::{Properties, Table, TableWriter, Value};
 use crate::connection::Content;
 use crate::error::{Code, Failure};
-use crate::headers::{invalid_header, to_header};
+use crate::headers::{invalid_header, to_field_value, to_header};
 
 /// The Dwell API's limits on the number and total size of headers.
 const HEADERS_MAX: usize = 256;
 const HEADERS_BYTES_MAX: usize = 64 * 1024;
+/// The size up to which headers are stored beside the sections of AMQP 1.0, including those. With the other properties,
+/// it is within the API's limit.
+const STORED_HEADERS_BYTES_MAX: usize = 116 * 1024;
 /// The maximum length of a queue, exchange or header name.
 const NAME_BYTES_MAX: usize = 255;
 
@@ -38,7 +41,24 @@ pub fn message(
     exchange: &str,
     routing_key: &str,
     additional_keys: Vec<String>,
+    content: Content,
+    user: &str,
+) -> Result<PublishMessage, Failure> {
+    message_with_sections(exchange, routing_key, additional_keys, content, &[], user)
+}
+
+/// Converts content like a 0-9-1 publish, and stores the AMQP 1.0 `sections` that it came from after its properties.
+/// They contain the headers, so the properties keep only those that the native headers do not reproduce.
+///
+/// # Errors
+///
+/// Returns `PRECONDITION_FAILED` with the name of the invalid property.
+pub fn message_with_sections(
+    exchange: &str,
+    routing_key: &str,
+    additional_keys: Vec<String>,
     mut content: Content,
+    sections: &[u8],
     user: &str,
 ) -> Result<PublishMessage, Failure> {
     let properties = &content.properties;
@@ -53,7 +73,8 @@ pub fn message(
     };
     let calendar = calendar_headers::take(&mut content.properties)?;
     let job_headers = JobHeaders::take(&mut content.properties, delay)?;
-    let publication = job_headers.apply_to(publication(routing_key, content, delay)?).exchange(exchange).independent();
+    let publication =
+        job_headers.apply_to(publication(routing_key, content, sections, delay)?).exchange(exchange).independent();
     let publication = match calendar {
         Some(calendar) => publication.calendar(calendar),
         None => publication,
@@ -112,18 +133,28 @@ pub fn imported_message(
     let content = Content { properties: Properties::read(properties).map_err(malformed)?, body };
     let due_time = content.properties.headers.as_ref().map(Delay::due_time_in).transpose()?.flatten();
     if exchange.is_empty() {
-        return publication(queue, content, due_time);
+        return publication(queue, content, &[], due_time);
     }
-    Ok(publication(routing_key, content, due_time)?.exchange(exchange).target_queue(queue))
+    Ok(publication(routing_key, content, &[], due_time)?.exchange(exchange).target_queue(queue))
 }
 
-fn publication(routing_key: &str, content: Content, delay: Option<Delay>) -> Result<PublishMessage, Failure> {
-    let Content { properties, body } = content;
+fn publication(
+    routing_key: &str,
+    content: Content,
+    sections: &[u8],
+    delay: Option<Delay>,
+) -> Result<PublishMessage, Failure> {
+    let Content { mut properties, body } = content;
     let (headers, header_types) =
         properties.headers.as_ref().map(|headers| native_headers(headers, delay)).transpose()?.unwrap_or_default();
     let ttl = properties.expiration.as_deref().map(expiration).transpose()?;
     let mut written = BytesMut::new();
+    if !sections.is_empty() {
+        let room = STORED_HEADERS_BYTES_MAX.saturating_sub(sections.len());
+        properties.headers = properties.headers.and_then(|table| changed_by_conversion(&table, room));
+    }
     properties.write(&mut written);
+    written.extend_from_slice(sections);
     let message = Message {
         body,
         headers,
@@ -145,6 +176,20 @@ fn publication(routing_key: &str, content: Content, delay: Option<Delay>) -> Res
         Some(ttl) => publication.ttl(ttl),
         None => publication,
     })
+}
+
+/// Returns the entries that would come back from a native header with another type, or as a digest, up to `room` bytes.
+fn changed_by_conversion(headers: &Table, mut room: usize) -> Option<Table> {
+    let mut changed = TableWriter::default();
+    for entry in headers.entries() {
+        let (kind, text) = to_header(&entry.value);
+        let is_changed = entry.int32().is_some() || to_field_value(kind, &text) != entry.value;
+        if is_changed && entry.bytes() <= room {
+            room -= entry.bytes();
+            changed.entry(&entry);
+        }
+    }
+    (!changed.is_empty()).then(|| changed.finish())
 }
 
 /// Converts a property to a string. Returns an empty string if the property is missing or is not valid UTF-8.

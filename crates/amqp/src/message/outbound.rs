@@ -45,23 +45,20 @@ pub struct History<'a> {
 /// Returns the original AMQP properties if the message was published over AMQP. Otherwise, builds the properties from
 /// the message's native fields.
 fn published_properties(message: &Message) -> Properties {
-    if !message.properties.is_empty()
-        && let Ok(properties) = Properties::read(message.properties.clone())
-    {
-        return properties;
+    match Properties::read_stored(message.properties.clone()) {
+        Ok((properties, sections)) if sections.is_empty() => return properties,
+        Ok((properties, _)) => {
+            let mut exact = TableWriter::default();
+            properties.headers.iter().flat_map(Table::entries).for_each(|entry| exact.entry(&entry));
+            let headers = native_headers(message).map(|headers| headers.merged_with(&exact));
+            return Properties { headers, ..properties };
+        }
+        Err(_) => {}
     }
     let text = |text: &str| (!text.is_empty()).then(|| Bytes::copy_from_slice(text.as_bytes()));
-    let headers = (!message.headers.is_empty()).then(|| {
-        let mut table = TableWriter::default();
-        for (name, text) in &message.headers {
-            let kind = message.header_types.get(name).and_then(|kind| HeaderType::try_from(*kind).ok());
-            table.value(name, &to_field_value(kind.unwrap_or_default(), text));
-        }
-        table.finish()
-    });
     Properties {
         content_type: text(&message.content_type),
-        headers,
+        headers: native_headers(message),
         delivery_mode: Some(2),
         priority: u8::try_from(message.priority).ok(),
         correlation_id: text(&message.correlation_id),
@@ -69,6 +66,15 @@ fn published_properties(message: &Message) -> Properties {
         message_id: text(&message.message_id),
         ..Properties::default()
     }
+}
+
+fn native_headers(message: &Message) -> Option<Table> {
+    let mut table = TableWriter::default();
+    for (name, text) in &message.headers {
+        let kind = message.header_types.get(name).and_then(|kind| HeaderType::try_from(*kind).ok());
+        table.value(name, &to_field_value(kind.unwrap_or_default(), text));
+    }
+    (!table.is_empty()).then(|| table.finish())
 }
 
 fn with_history(properties: Properties, message: &Message, history: History<'_>) -> Properties {

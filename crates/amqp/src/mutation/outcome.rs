@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dwell_client::{Error, Mutation, MutationOutcome, MutationProgress};
 
+use super::operation::Operation;
 use crate::codec::{Properties, TableWriter};
 use crate::connection::Content;
 use crate::error::Failure;
@@ -105,6 +106,13 @@ impl Outcome {
             Outcome::Completed(_) => None,
             Outcome::Failed(failure) | Outcome::Interrupted(failure) => Some(failure),
         }
+    }
+
+    /// Returns whether the messages were all changed, now or by an earlier recall, before any consumer received them.
+    pub fn is_done(&self, operation: Operation) -> bool {
+        let Outcome::Completed(tally) = self else { return false };
+        tally.summary == MutationOutcome::Done
+            || tally.summary == MutationOutcome::Recalled && operation == Operation::Recall
     }
 
     /// Builds the reply to the request that has `correlation_id`.

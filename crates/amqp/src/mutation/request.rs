@@ -6,6 +6,7 @@ use dwell_client::{Client, Error, Filter, NewTime, Selection, Target};
 use dwell_proto::api::reserved_headers::{CALENDAR, CALENDAR_TIMING};
 use futures::StreamExt as _;
 
+use super::operation::Operation;
 use super::outcome::{Outcome, Tally};
 use crate::arguments::reader::is_extension;
 use crate::codec::{Table, Value};
@@ -15,27 +16,10 @@ use crate::message::calendar_headers;
 use crate::message::delay::{DELAYS, DUE_TIMES, Delay, X_DELAY};
 
 /// The ID to select. This is not the `message_id` property, because frameworks generate one for every publish.
-const MESSAGE_ID: &str = "x-dwell-message-id";
-const MATCH: &str = "x-dwell-match";
+pub const MESSAGE_ID: &str = "x-dwell-message-id";
+/// The table of headers that the selected messages must all have.
+pub const MATCH: &str = "x-dwell-match";
 const REVOKE: &str = "x-dwell-revoke";
-
-/// The kind of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operation {
-    Recall,
-    Reschedule,
-}
-
-impl Operation {
-    /// Returns the operation that a publish to `exchange` requests, if any.
-    pub fn of_exchange(exchange: &str) -> Option<Operation> {
-        match exchange {
-            "amq.dwell.recall" => Some(Operation::Recall),
-            "amq.dwell.reschedule" => Some(Operation::Reschedule),
-            _ => None,
-        }
-    }
-}
 
 /// A valid request.
 #[derive(Debug, PartialEq)]

@@ -30,7 +30,7 @@ pub struct NodeArguments {
     /// Address to listen on for gRPC clients
     #[arg(long, value_name = "IP:PORT")]
     client_address: Option<SocketAddr>,
-    /// Address to listen on for AMQP 0-9-1 (RabbitMQ) clients [default: loopback port 5672, if it is free]
+    /// Address to listen on for AMQP 0-9-1 and 1.0 clients [default: loopback port 5672, if it is free]
     #[arg(long, value_name = "IP:PORT")]
     amqp_address: Option<SocketAddr>,
     /// Address to listen on for connections from other nodes

@@ -13,11 +13,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::arguments::GlobalArguments;
 use crate::output;
+use crate::process::extensions::SERVE_AMQP1;
 use crate::process::signals::shutdown_signal;
 
 #[derive(Debug, Args)]
 pub struct AmqpArguments {
-    /// Address to listen on for AMQP 0-9-1 clients [default: loopback port 5672, IPv4 and IPv6]
+    /// Address to listen on for AMQP clients [default: loopback port 5672, IPv4 and IPv6]
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
     /// Product name and version to report to clients; some clients use these to detect features
@@ -56,6 +57,7 @@ pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::
         // client's certificate.
         accepts_certificates: false,
         memory: dwell_server::MemoryBudget::new(&Config::default()).delivery_memory(),
+        serve_amqp1: SERVE_AMQP1,
     };
     let gateway = Gateway::new(options, &Registry::new(), stopping.clone())?;
     let (incoming, addresses) = if arguments.listen.is_some() {
@@ -66,7 +68,7 @@ pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::
             .with_context(|| format!("cannot listen on localhost:{DEFAULT_PORT}; use --listen to change the port"))?
     };
     let addresses = addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(" and ");
-    output::line(format!("listening for AMQP 0-9-1 on {addresses}, forwarding to {}", global.server.join(",")))?;
+    output::line(format!("listening for AMQP on {addresses}, forwarding to {}", global.server.join(",")))?;
     let ending = async {
         let signal = shutdown_signal().await;
         stopping.cancel();

@@ -73,7 +73,7 @@ settings! {
     cluster_id_file: Option<PathBuf> = None, example = r#""/var/lib/dwell-cluster/id""#;
     /// The address to listen on for gRPC clients. The default accepts only local connections.
     client_address: SocketAddr = ([127, 0, 0, 1], 7600).into();
-    /// Whether to accept AMQP 0-9-1 (RabbitMQ) clients. See docs/reference/amqp.md.
+    /// Whether to accept AMQP 0-9-1 and 1.0 clients. See docs/reference/amqp.md.
     amqp_enabled: bool = true;
     /// The address to listen on for AMQP clients. If unset, the node listens on port 5672 of the IPv4 and IPv6 loopback
     /// addresses, or logs a warning and runs without AMQP if that port is in use. This port uses the same TLS settings

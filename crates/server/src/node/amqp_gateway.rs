@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dwell_amqp::{Backend, DEFAULT_PORT, Gateway, GatewayOptions, listen_on_loopback};
+use dwell_amqp::{Backend, DEFAULT_PORT, Gateway, GatewayOptions, ServeAmqp1, listen_on_loopback};
 use dwell_pools::DeliveryMemory;
 use dwell_transport::logging::list;
 use dwell_transport::{Incoming, Transport};
@@ -42,7 +42,7 @@ pub(crate) async fn listen(config: &Config, transport: &dyn Transport) -> Result
             }
         },
     };
-    tracing::info!(addresses = list(&addresses), "listening for AMQP 0-9-1 clients");
+    tracing::info!(addresses = list(&addresses), "listening for AMQP clients");
     Ok(Some(incoming))
 }
 
@@ -61,6 +61,7 @@ impl AmqpGateway {
     pub fn new(
         config: &Config,
         incoming: Option<Incoming>,
+        serve_amqp1: Option<ServeAmqp1>,
         memory: DeliveryMemory,
         stopping: &Shutdown,
         registry: &Registry,
@@ -71,6 +72,7 @@ impl AmqpGateway {
             identity: config.amqp_identity.parse().unwrap_or_default(),
             accepts_certificates: config.amqp_certificate_auth,
             memory,
+            serve_amqp1,
         };
         let gateway = Gateway::new(options, registry, stopping.begin_token())?;
         let budget = MemoryBudget::new(config);

@@ -18,6 +18,8 @@ pub struct Extensions {
     pub identity_provider: Option<Arc<dyn IdentityProvider>>,
     /// The client for the destinations in `push_allow`. If `None`, push URLs are refused.
     pub pusher: Option<Arc<dyn Pusher>>,
+    /// The server for AMQP 1.0 clients. If `None`, they are refused.
+    pub serve_amqp1: Option<dwell_amqp::ServeAmqp1>,
     /// The metrics of these components. [`run`](crate::run) adds the node's own, and serves them together.
     pub registry: Registry,
 }

@@ -47,7 +47,13 @@ async fn a_client_can_keep_writing_after_either_side_closes_the_connection() {
 
 fn gateway_options() -> GatewayOptions {
     let memory = dwell_pools::DeliveryMemory::new(1 << 20, 1 << 20);
-    GatewayOptions { body_bytes_max: 1024, identity: Default::default(), accepts_certificates: false, memory }
+    GatewayOptions {
+        body_bytes_max: 1024,
+        identity: Default::default(),
+        accepts_certificates: false,
+        memory,
+        serve_amqp1: None,
+    }
 }
 
 /// Runs `gateway` in this process so that a test can fast-forward its clock. Returns a function that connects to it.

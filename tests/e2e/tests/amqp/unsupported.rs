@@ -7,13 +7,19 @@ use super::jobs::start;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_amqp_1_0_client_is_named_in_the_log() {
+async fn an_amqp_1_0_client_is_served_or_else_named_in_the_log() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let node = &cluster.nodes()[0];
     let mut socket = TcpStream::connect(node.amqp_address()).await.unwrap();
     let client = socket.local_addr().unwrap().to_string();
     socket.write_all(b"AMQP\x03\x01\x00\x00").await.unwrap();
-    assert_eq!(&socket.read_u64().await.unwrap().to_be_bytes(), b"AMQP\x00\x00\x09\x01");
+    let reply = socket.read_u64().await.unwrap().to_be_bytes();
+    // The binary has the `amqp1` feature after `make full`.
+    if &reply == b"AMQP\x03\x01\x00\x00" {
+        return;
+    }
+
+    assert_eq!(&reply, b"AMQP\x00\x00\x09\x01");
     until("the client is logged", async || {
         let log = std::fs::read_to_string(node.log_path()).unwrap();
         log.lines().any(|line| line.contains("AMQP 1.0") && line.contains(&client))

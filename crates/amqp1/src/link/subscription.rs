@@ -1,0 +1,213 @@
+//! The consumer behind an outgoing link, and the meaning of the client's outcomes.
+//!
+//! Link credit counts messages, whereas a consumer's credit limits those that are unsettled. The consumer's credit is
+//! therefore the unsettled messages plus the link's, and it is lowered *before* a settlement reaches the cluster.
+//! Otherwise, the cluster would replace each settled message with one that the client has no credit for.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context as TaskContext, Poll};
+use std::time::Duration;
+
+use dwell_amqp::Code;
+use dwell_amqp::common::{
+    ConsumerArguments, CreditWindow, RequeueCause, Settlement, Settlements, SourceQueue, UNLIMITED, UnackedDelivery,
+    consumer_options, queue_error,
+};
+use dwell_client::{Client, Consumer, Delivery, Error as ClientError, Queue};
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use tokio::time::{Sleep, sleep};
+
+use crate::codec::performative::State;
+use crate::context::Context;
+use crate::error::Error;
+use crate::message::inbound::retry_delay;
+
+/// The time for which a release waits for a `detach`. A client sends the two together.
+const GRACE_PERIOD: Duration = Duration::from_millis(100);
+const RELEASED: Settlement = Settlement::Retry(RequeueCause::Nack);
+const FAILED: Settlement = Settlement::Retry(RequeueCause::Reject);
+
+/// The way in which a link ends.
+#[derive(Debug, Clone, Copy)]
+pub enum Departure {
+    /// The client or the node chose to end it. Its unsettled messages use no attempt.
+    Orderly,
+    /// It was lost or failed, with this many unsettled messages on the connection. Any of them may be the cause.
+    Abrupt { unsettled: usize },
+}
+
+#[derive(Debug)]
+pub struct Subscription {
+    consumer: Consumer,
+    pub source: Arc<SourceQueue>,
+    window: CreditWindow,
+    settlements: Settlements,
+    /// Whether the client has withdrawn the link's credit, as it does before it detaches.
+    is_stopped: bool,
+    /// The released messages that may never have reached a handler. Clients release their prefetched messages when they
+    /// close a consumer, and only the `detach` that follows tells those from failures.
+    released: Vec<UnackedDelivery>,
+    grace_period: Option<Pin<Box<Sleep>>>,
+}
+
+impl Subscription {
+    /// Attaches a consumer without credit to a queue that `client` reaches.
+    pub async fn open(
+        context: &Context,
+        (queue, client): (Queue, Client),
+        name: &str,
+        priority: i32,
+    ) -> Result<Subscription, Error> {
+        let source = Arc::new(SourceQueue::new(&queue, ConsumerArguments::default()));
+        let (namespace, user) = context.owner();
+        let budget = &context.peer.shared.consumer_budget;
+        let burst = source.drops_backlog.then(|| budget.burst_credit(namespace, user, UNLIMITED)).flatten();
+
+        let window = CreditWindow::new(UNLIMITED, 0, burst);
+        let options = consumer_options(name, &window, false, context.flow()).priority(priority);
+        let consumer = client.consume(&queue.name, options).await.map_err(|error| queue_error(&queue.name, error))?;
+        Ok(Subscription {
+            consumer,
+            source,
+            window,
+            settlements: Settlements::default(),
+            is_stopped: false,
+            released: Vec::new(),
+            grace_period: None,
+        })
+    }
+
+    /// Returns the number of messages that the consumer leases ahead of the link.
+    pub fn ahead(&self) -> u32 {
+        self.window.ahead()
+    }
+
+    /// Lets the cluster lease `sendable` more messages at most. Must be called between any settlement and the next
+    /// [`Self::poll_settlements`].
+    pub async fn update_credit(&mut self, sendable: u32) {
+        // The unsettled messages may include leases that the cluster has revoked, so they must not count as credit.
+        let limit = if sendable == 0 { 0 } else { self.window.unacked().saturating_add(sendable) };
+        if let Some(credit) = self.window.change(limit) {
+            // Ignore the error. If the consumer has closed, its stream reports the cause.
+            let _ = self.consumer.set_credit(credit).await;
+        }
+        self.settlements.send_acks();
+    }
+
+    /// Returns a future that completes once the cluster has applied the latest credit.
+    pub fn flush(&self) -> BoxFuture<'static, Result<(), ClientError>> {
+        Box::pin(self.consumer.flush())
+    }
+
+    /// Returns the next leased message, which must be passed to [`Self::settle`] in the end.
+    pub fn poll_next(&mut self, task: &mut TaskContext<'_>) -> Poll<Result<Delivery, Error>> {
+        let next = std::task::ready!(self.consumer.poll_next_unpin(task));
+        let delivery = next.unwrap_or(Err(ClientError::Closed)).map_err(consumer_error)?;
+        self.window.sent(delivery.message_bytes(), false);
+        Poll::Ready(Ok(delivery))
+    }
+
+    /// Sends the settlements to the cluster. Returns whether the credit must be updated.
+    pub fn poll_settlements(&mut self, task: &mut TaskContext<'_>) -> bool {
+        while !self.settlements.is_idle() && pin!(self.settlements.next()).poll(task).is_ready() {}
+
+        let has_expired = self.grace_period.as_mut().is_some_and(|period| period.as_mut().poll(task).is_ready());
+        if has_expired {
+            // JMS does not detach until the messages that it has handed to the application are acknowledged.
+            let is_closing = self.is_stopped && self.window.unacked() as usize > self.released.len();
+            self.settle_released(if is_closing { Settlement::Interrupt } else { RELEASED });
+        }
+        has_expired
+    }
+
+    /// Records that the client has withdrawn its credit or has asked for a drain, or else has granted some.
+    pub fn set_stopped(&mut self, is_stopped: bool, has_credit: bool) {
+        if self.is_stopped && has_credit {
+            self.settle_released(RELEASED);
+        }
+        self.is_stopped = is_stopped;
+    }
+
+    /// Applies the client's outcome to deliveries. One that is settled without an outcome is released.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the outcome has an invalid delivery time. The deliveries are then retried like failed ones.
+    pub fn conclude(&mut self, deliveries: Vec<UnackedDelivery>, state: State<'_>) -> Result<(), Error> {
+        match state {
+            State::Accepted => self.settle(deliveries, Settlement::Ack),
+            State::Rejected | State::Modified { undeliverable_here: true, .. } => {
+                self.settle(deliveries, Settlement::Reject);
+            }
+            State::Released | State::Undecided | State::Transactional => self.release(deliveries),
+            State::Modified { delivery_failed, message_annotations, .. } => match retry_delay(message_annotations) {
+                Ok(Some(delay)) => {
+                    deliveries.iter().for_each(|_| self.window.settled());
+                    let settlement = if delivery_failed { FAILED } else { Settlement::Requeue };
+                    self.settlements.settle_with_delay(deliveries, settlement, delay);
+                }
+                Ok(None) if delivery_failed => self.settle(deliveries, FAILED),
+                Ok(None) => self.release(deliveries),
+                Err(error) => {
+                    self.settle(deliveries, FAILED);
+                    return Err(error);
+                }
+            },
+        }
+        Ok(())
+    }
+
+    pub fn settle(&mut self, deliveries: impl IntoIterator<Item = UnackedDelivery>, settlement: Settlement) {
+        self.settlements.settle(deliveries.into_iter().inspect(|_| self.window.settled()), settlement);
+    }
+
+    /// Returns `unsettled` and all other leased messages to the queue, and closes the consumer.
+    pub async fn close(mut self, unsettled: Vec<UnackedDelivery>, departure: Departure) {
+        // Prevent the cluster from delivering the requeued messages to this consumer again.
+        self.update_credit(0).await;
+        let (settlement, of_released) = match departure {
+            Departure::Orderly => (Settlement::Interrupt, Settlement::Interrupt),
+            Departure::Abrupt { unsettled } => {
+                (Settlement::Abandon { cause: RequeueCause::ChannelClose, unsettled }, RELEASED)
+            }
+        };
+        self.settle_released(of_released);
+        self.settle(unsettled, settlement);
+
+        self.settlements.close(self.consumer);
+        self.settlements.finish().await;
+    }
+
+    fn release(&mut self, deliveries: Vec<UnackedDelivery>) {
+        let is_doubtful = |held: &UnackedDelivery| self.is_stopped || held.source.is_last_attempt(&held.delivery);
+        let (doubtful, failed): (Vec<_>, Vec<_>) = deliveries.into_iter().partition(is_doubtful);
+        self.settle(failed, RELEASED);
+
+        if !doubtful.is_empty() {
+            self.released.extend(doubtful);
+            self.grace_period.get_or_insert_with(|| Box::pin(sleep(GRACE_PERIOD)));
+        }
+    }
+
+    fn settle_released(&mut self, settlement: Settlement) {
+        self.grace_period = None;
+        let released = std::mem::take(&mut self.released);
+        self.settle(released, settlement);
+    }
+}
+
+/// Converts the error that has ended a consumer.
+pub fn consumer_error(error: ClientError) -> Error {
+    match error {
+        // Clients reconnect by themselves, and may reach another node, but they rarely attach a link again.
+        ClientError::Unavailable { .. } | ClientError::Timeout { .. } => {
+            Error::new(Code::ConnectionForced, error.to_string())
+        }
+        ClientError::NotFound(_) if !error.is_namespace_not_found() => {
+            Error::from(error).with_condition("amqp:resource-deleted")
+        }
+        error => error.into(),
+    }
+}
