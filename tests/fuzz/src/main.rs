@@ -7,6 +7,8 @@
 #![allow(clippy::unwrap_used, reason = "fuzz targets report failures by panicking")]
 
 mod amqp;
+mod amqp1;
+mod amqp1_sessions;
 mod entries;
 mod manifests;
 mod mutator;
@@ -28,6 +30,8 @@ static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let name = std::env::var("FUZZ_TARGET").unwrap_or_default();
     match name.as_str() {
         "amqp" => amqp::target(),
+        "amqp1" => amqp1::target(),
+        "amqp1_sessions" => amqp1_sessions::target(),
         "entries" => entries::target(),
         "tls" => tls::target(),
         "manifests" => manifests::target(),

@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dwell_server::Config;
+use dwell_server::{Config, Extensions};
 use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
 
-use crate::amqp;
 use crate::target::Target;
+use crate::{amqp, amqp1};
 
 const CLIENTS: u8 = 0;
 const PEERS: u8 = 1;
 const HTTP: u8 = 2;
-const AMQP: u8 = 3;
+pub const AMQP: u8 = 3;
 /// The time to wait for more response bytes before closing the connection. If the client disconnected immediately, the
 /// server would ignore its input.
 const QUIET: Duration = Duration::from_millis(2);
@@ -28,10 +28,13 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
-/// The addresses of a running node, indexed by the port constants above.
-static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
+static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| start_node(true));
+
+/// Starts a node, and returns its addresses, indexed by the port constants above.
+pub fn start_node(authentication: bool) -> [SocketAddr; 4] {
     // libFuzzer exits without running destructors, so each run removes the previous run's directory.
-    let directory = std::env::current_exe().unwrap().with_file_name("fuzzed-node");
+    let name = if authentication { "fuzzed-node" } else { "fuzzed-open-node" };
+    let directory = std::env::current_exe().unwrap().with_file_name(name);
     let _ = std::fs::remove_dir_all(&directory);
     std::fs::create_dir(&directory).unwrap();
     std::fs::write(directory.join("password"), "a password of nobody here").unwrap();
@@ -45,12 +48,13 @@ static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
         http_address,
         amqp_address: Some(amqp_address),
         api_enabled: false,
-        authentication: true,
-        initial_password_file: Some(directory.join("password")),
+        authentication,
+        initial_password_file: authentication.then(|| directory.join("password")),
         ..Config::default()
     };
     std::thread::spawn(|| {
-        RUNTIME.block_on(dwell_server::run(config, dwell_server::Extensions::default())).unwrap();
+        let extensions = Extensions { serve_amqp1: Some(dwell_amqp1::serve), ..Extensions::default() };
+        RUNTIME.block_on(dwell_server::run(config, extensions)).unwrap();
         // The server caught a termination signal and stopped. Exit the process here, because the server's signal
         // handler has replaced libFuzzer's.
         std::process::exit(0);
@@ -59,7 +63,7 @@ static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
         std::thread::sleep(QUIET);
     }
     addresses
-});
+}
 
 /// Encodes an HTTP/2 frame.
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
@@ -85,6 +89,7 @@ pub fn target() -> Target {
         (PEERS, call(list, &forwarded)),
         (HTTP, b"GET /metrics HTTP/1.1\r\nHost: node\r\n\r\nGET /healthz HTTP/1.1\r\n\r\n".to_vec()),
         (AMQP, [b"AMQP\0\0\x09\x01", &amqp::target().samples[0][..]].concat()),
+        (AMQP, amqp1::login().to_vec()),
     ];
     let samples = requests.into_iter().map(|(port, request)| Bytes::from([vec![port], request].concat())).collect();
     Target { samples, protobuf_offset: None, read }
@@ -97,7 +102,7 @@ fn read(input: &[u8]) {
 }
 
 /// Sends `request` to a port and returns the complete response, or `None` if the connection cannot be established.
-fn answer(port: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
+pub fn answer(port: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
     let mut stream = connect(port)?;
     let mut answer = Vec::new();
     // The server may close the connection partway through an invalid request.
