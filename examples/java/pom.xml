@@ -14,10 +14,9 @@
   </properties>
 
   <dependencies>
-    <!-- The starters with "amqp" in their names use AMQP 1.0, which Dwell does not support. -->
     <dependency>
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-starter-rabbitmq</artifactId>
+      <artifactId>spring-boot-starter-amqp-rabbitmq</artifactId>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

@@ -3,25 +3,24 @@ package shop;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import com.rabbitmq.client.amqp.AmqpException;
 import java.time.Instant;
 import java.util.Map;
-import org.springframework.amqp.AmqpException;
+import java.util.concurrent.CompletionException;
 import org.springframework.amqp.core.MessageBuilder;
-import org.springframework.amqp.rabbit.connection.CorrelationData;
-import org.springframework.amqp.rabbit.connection.CorrelationData.Confirm;
-import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.amqp.rabbitmq.client.RabbitAmqpTemplate;
 import org.springframework.resilience.annotation.Retryable;
 import org.springframework.stereotype.Component;
 
 /** The payment deadlines, with one delayed message per order. Every method is safe to retry during a failover. */
 @Component
-@Retryable(includes = AmqpException.class, maxRetries = 10)
+@Retryable(includes = {AmqpException.class, CompletionException.class}, maxRetries = 30)
 public class OrderTimeouts {
   static final String QUEUE = "order-timeouts";
 
-  private final RabbitTemplate rabbit;
+  private final RabbitAmqpTemplate rabbit;
 
-  OrderTimeouts(RabbitTemplate rabbit) {
+  OrderTimeouts(RabbitAmqpTemplate rabbit) {
     this.rabbit = rabbit;
   }
 
@@ -33,15 +32,7 @@ public class OrderTimeouts {
         .setHeader("x-dwell-due-at", deadline.toEpochMilli())
         .setHeader("x-dwell-on-conflict", "keep")
         .build();
-    var publish = new CorrelationData();
-    rabbit.send("", QUEUE, message, publish);
-    var confirm = publish.getFuture().completeOnTimeout(new Confirm(false, "timed out"), 10, SECONDS).join();
-    if (!confirm.ack()) {
-      throw new AmqpException("the timeout of " + orderId + " was not confirmed: " + confirm.reason());
-    }
-    if (publish.getReturned() != null) {
-      throw new AmqpException("the queue " + QUEUE + " does not exist");
-    }
+    rabbit.send(QUEUE, message).orTimeout(10, SECONDS).join();
   }
 
   /** Removes the order's timeout, and returns whether that happened before a listener received it. */
@@ -58,13 +49,10 @@ public class OrderTimeouts {
 
   private String request(String exchange, Map<String, Object> headers) {
     var request = MessageBuilder.withBody(new byte[0]).copyHeaders(headers).build();
-    var reply = rabbit.sendAndReceive(exchange, QUEUE, request);
-    if (reply == null) {
-      throw new AmqpException("no reply from " + exchange);
-    }
+    var reply = rabbit.sendAndReceive(exchange, QUEUE, request).orTimeout(10, SECONDS).join();
     String error = reply.getMessageProperties().getHeader("x-dwell-error");
     if (error != null) {
-      throw new AmqpException(error);
+      throw new AmqpException("%s failed: %s", exchange, error);
     }
     return new String(reply.getBody(), UTF_8);
   }

@@ -34,9 +34,9 @@ final class DevCluster implements AutoCloseable {
     throw new IOException("dwell dev exited before it had a leader");
   }
 
-  /** Returns the AMQP addresses. The leader's is first, so that Spring connects to it. */
-  String addresses() {
-    return String.join(",", nodes.stream().map(Node::amqpAddress).toList());
+  /** Returns the AMQP URIs, with the leader's first. */
+  String uris() {
+    return String.join(",", nodes.stream().map(node -> "amqp://" + node.amqpAddress()).toList());
   }
 
   /** Kills the node that was elected at startup. */

@@ -7,9 +7,11 @@ import static org.springframework.http.HttpStatus.CONFLICT;
 import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.amqp.rabbitmq.autoconfigure.AmqpEnvironmentCustomizer;
 import org.springframework.boot.test.context.SpringBootTest;
 import org.springframework.boot.test.context.TestConfiguration;
 import org.springframework.context.annotation.Bean;
@@ -33,7 +35,15 @@ class ShopTest {
 
     @Bean
     DynamicPropertyRegistrar addresses(DevCluster cluster) {
-      return properties -> properties.add("spring.rabbitmq.addresses", cluster::addresses);
+      return properties -> properties.add("shop.brokers", cluster::uris);
+    }
+
+    /** Connects to the nodes in order instead of at random, so that killing the leader breaks the connection. */
+    @Bean
+    AmqpEnvironmentCustomizer leaderFirst() {
+      var attempts = new AtomicInteger();
+      return environment -> environment.connectionSettings()
+          .addressSelector(addresses -> addresses.get(attempts.getAndIncrement() % addresses.size()));
     }
   }
 
