@@ -1,0 +1,10 @@
+module jobs
+
+go 1.27.0
+
+require (
+	github.com/Azure/go-amqp v1.5.0
+	github.com/rabbitmq/rabbitmq-amqp-go-client v0.4.0
+)
+
+require github.com/google/uuid v1.6.0 // indirect
