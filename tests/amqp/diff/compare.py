@@ -61,6 +61,8 @@ class Difference:
 
 
 class Comparison:
+    SKIPPED_LABEL = "Skipped operations"
+
     def __init__(self, urls, jobs, ignored):
         self.urls, self.slots, self.ignored = urls, asyncio.Semaphore(jobs), ignored
         self.operations, self.skipped, self.unconfirmed = 0, Counter(), []

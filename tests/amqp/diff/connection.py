@@ -57,8 +57,7 @@ class Connection:
                 method = received.method
                 method.channel = received.channel_number
                 if spec.has_content(method.INDEX):
-                    method.properties = (await self.read_frame()).properties
-                    method.body = (await self.read_frame()).fragment.decode()
+                    method.properties, method.body = await self.read_content()
         except TimeoutError:
             raise BrokerError("no reply") from None
         except (EOFError, OSError) as error:
@@ -66,6 +65,14 @@ class Connection:
         if isinstance(method, spec.Channel.Close | spec.Connection.Close):
             raise BrokerError(f"{method.NAME} {method.reply_code}", method.reply_text)
         return method
+
+    async def read_content(self):
+        header = await self.read_frame()
+        body = b""
+        while len(body) < header.body_size:
+            body += (await self.read_frame()).fragment
+        # Latin-1 maps every byte to a character, so binary bodies are compared exactly too.
+        return header.properties, body.decode("latin-1")
 
     async def read_frame(self):
         header = await self.reader.readexactly(spec.FRAME_HEADER_SIZE)

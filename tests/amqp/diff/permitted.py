@@ -97,9 +97,9 @@ EXEMPTIONS = {
 }
 
 
-def check_documentation():
+def check_documentation(document, exemptions):
     """Exits unless the documentation lists exactly the exemptions."""
-    section = DOCUMENT.read_text().partition("# Permitted differences\n")[2].partition("\n#")[0]
+    section = document.read_text().partition("# Permitted differences\n")[2].partition("\n#")[0]
     documented = set(re.findall(r"^\| `([^`]+)` \|", section, re.MULTILINE))
-    if unmatched := sorted(documented ^ EXEMPTIONS.keys()):
-        raise SystemExit(f'{unmatched} must be in both {__file__} and the "Permitted differences" table of {DOCUMENT}')
+    if unmatched := sorted(documented ^ exemptions.keys()):
+        raise SystemExit(f'{unmatched} must be in both permitted.py and the "Permitted differences" of {document}')
