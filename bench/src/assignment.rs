@@ -16,17 +16,31 @@ pub enum Kind {
     /// RabbitMQ with quorum queues.
     #[value(name = "rabbitmq")]
     RabbitMq,
+    /// Dwell over AMQP 1.0, for the throughput workloads.
+    #[serde(rename = "dwell-amqp1")]
+    DwellAmqp1,
+    /// RabbitMQ 4 with quorum queues over AMQP 1.0, for the throughput workloads.
+    #[serde(rename = "rabbitmq-amqp1")]
+    #[value(name = "rabbitmq-amqp1")]
+    RabbitMqAmqp1,
     /// NATS JetStream.
     Nats,
 }
 
 impl Kind {
+    /// Returns whether the clients speak AMQP 1.0.
+    pub fn is_amqp1(self) -> bool {
+        matches!(self, Kind::DwellAmqp1 | Kind::RabbitMqAmqp1)
+    }
+
     /// Returns the name that identifies the system in the results.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Dwell => "dwell",
             Kind::DwellAmqp => "dwell-amqp",
             Kind::RabbitMq => "rabbitmq",
+            Kind::DwellAmqp1 => "dwell-amqp1",
+            Kind::RabbitMqAmqp1 => "rabbitmq-amqp1",
             Kind::Nats => "nats",
         }
     }

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use self::timeline::{Sample, Timeline};
 use crate::assignment::{Assignment, Kind};
 use crate::drivers::amqp::AmqpDriver;
+use crate::drivers::amqp1::Amqp1Driver;
 use crate::drivers::nats::NatsDriver;
 use crate::usage;
 
@@ -51,6 +52,7 @@ pub async fn serve() -> anyhow::Result<()> {
             make(driver.publish_mode(assignment.mode), assignment).await
         }
         Kind::DwellAmqp | Kind::RabbitMq => make(AmqpDriver::connect(&assignment).await?, assignment).await,
+        Kind::DwellAmqp1 | Kind::RabbitMqAmqp1 => make(Amqp1Driver::connect(&assignment).await?, assignment).await,
         Kind::Nats => make(NatsDriver::connect(&assignment).await?, assignment).await,
     }
 }

@@ -54,10 +54,12 @@ impl Cluster {
         std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
         let system: Box<dyn System> = match kind {
             Kind::Dwell => Box::new(dwell::Dwell::new(&programs.dwell, nodes, &directory, &network, Protocol::Grpc)?),
-            Kind::DwellAmqp => {
+            Kind::DwellAmqp | Kind::DwellAmqp1 => {
                 Box::new(dwell::Dwell::new(&programs.dwell, nodes, &directory, &network, Protocol::Amqp)?)
             }
-            Kind::RabbitMq => Box::new(rabbitmq::RabbitMq::new(&programs.rabbitmq, &directory, &network)?),
+            Kind::RabbitMq | Kind::RabbitMqAmqp1 => {
+                Box::new(rabbitmq::RabbitMq::new(&programs.rabbitmq, &directory, &network)?)
+            }
             Kind::Nats => Box::new(nats::Nats::new(&programs.nats, &directory, &network)?),
         };
         let servers = (0..nodes).map(|_| None).collect();

@@ -90,6 +90,7 @@ impl Workload {
         let kind = contestant.kind;
         match self {
             Workload::Throughput(_) => true,
+            _ if kind.is_amqp1() => false,
             Workload::Failover(_) => contestant.nodes == NODES,
             Workload::Backlog(workload) => workload.supports(kind),
             Workload::Lateness(workload) => workload.supports(kind) && contestant.has_delays(),

@@ -22,7 +22,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 pub enum Protocol {
     /// Dwell's own API.
     Grpc,
-    /// AMQP 0-9-1, which the RabbitMQ benchmarks also use.
+    /// AMQP, which the RabbitMQ benchmarks also use.
     Amqp,
 }
 
@@ -72,7 +72,7 @@ impl System for Dwell {
         let version = version.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
         let clients = match self.protocol {
             Protocol::Grpc => "dwell-client; one connection to the leader per producer",
-            Protocol::Amqp => "lapin; connects to the leader for a single queue, otherwise round-robin",
+            Protocol::Amqp => "lapin or fe2o3-amqp; connects to the leader for a single queue, otherwise round-robin",
         };
         [
             ("version", version.unwrap_or_default()),

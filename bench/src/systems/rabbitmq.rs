@@ -141,7 +141,10 @@ impl System for RabbitMq {
             ),
             ("sync", "the members' shared log is synced before a confirm (ra's default)".to_owned()),
             ("acknowledgement", "one unconfirmed basic.ack per message; publisher confirms".to_owned()),
-            ("clients", "lapin; connects to the leader for a single queue, otherwise round-robin".to_owned()),
+            (
+                "clients",
+                "lapin or fe2o3-amqp; connects to the leader for a single queue, otherwise round-robin".to_owned(),
+            ),
             ("delays", "per-message TTL in a quorum queue that dead-letters to the target, at least once".to_owned()),
         ]
         .into()

@@ -95,7 +95,7 @@ impl Failover {
         // an advantage, because their clients connect to followers and stay connected during the fault.
         let addresses = match cluster.kind {
             Kind::Dwell => cluster.addresses(),
-            Kind::DwellAmqp | Kind::RabbitMq | Kind::Nats => cluster.addresses_without(leader),
+            _ => cluster.addresses_without(leader),
         };
         let usual = load(cluster, 1, producing(), Some(consume()));
         let mut running = LoadProcess::prepare(&Assignment { addresses, declare: false, ..usual }).await?;
