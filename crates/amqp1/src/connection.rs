@@ -2,8 +2,9 @@
 
 mod state;
 mod arrivals;
+mod turn;
+mod admission;
 mod frames;
 mod event_loop;
 
-pub use self::event_loop::IDLE_TIMEOUT;
-pub use self::state::{CHANNEL_MAX, Connection};
+pub use self::state::{CHANNEL_MAX, Connection, IDLE_TIMEOUT};

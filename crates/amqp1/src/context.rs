@@ -1,4 +1,4 @@
-//! What the links and the requests of a connection need of it.
+//! The parts of a connection that its links and requests share.
 
 use std::sync::Arc;
 

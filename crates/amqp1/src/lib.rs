@@ -4,7 +4,7 @@
 //! limits, topology and the meaning of headers come from [`dwell_amqp::common`], so both versions have the same rules.
 //!
 //! One task serves a whole connection. It waits for the cluster while it attaches or detaches a link, but not for a
-//! publish or a settlement, so a client's acknowledgements still arrive while its publishes are blocked.
+//! publish or a settlement, so a client's settlements still arrive while its publishes are blocked.
 //!
 //! The modules, lowest layer first:
 //!
@@ -13,7 +13,7 @@
 //! - `address`: the addresses of queues and exchanges.
 //! - [`message`]: conversion between sections and Dwell messages.
 //! - `output`, `window`: the outgoing frames of a connection, and the numbering of a session's transfers.
-//! - `context`: what a connection's links need of it.
+//! - `context`: the parts of a connection that its links share.
 //! - `management`: RabbitMQ's requests for queues, exchanges and bindings.
 //! - `requests`: the publishes, recalls and management requests that are in progress.
 //! - `link`: the two directions of links.

@@ -14,7 +14,7 @@ use crate::address::decode;
 use crate::context::Context;
 use crate::error::Error;
 use crate::message::outbound::management_reply;
-use crate::message::{Body, Sections};
+use crate::message::{Body, Sections, inbound};
 
 /// Runs a request, and returns the reply.
 ///
@@ -23,12 +23,13 @@ use crate::message::{Body, Sections};
 /// Fails only if the request cannot be decoded, or if the client must connect again.
 pub async fn run(context: &Context, request: &[u8]) -> Result<Bytes, Error> {
     let sections = Sections::read(request)?;
+    let reply_id = inbound::reply_id(&sections)?;
     let response = match respond(context, &sections).await {
         Ok(response) => response,
         Err(error) if error.ends_connection() => return Err(error),
         Err(error) => Response::error(status_of(&error), &error),
     };
-    Ok(management_reply(sections.properties.reply_id, response.status, &response.body))
+    Ok(management_reply(reply_id, response.status, &response.body))
 }
 
 async fn respond(context: &Context, request: &Sections<'_>) -> Result<Response, Error> {

@@ -22,11 +22,13 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::management;
 
-/// The number and the total size of waiting requests at which the gateway stops reading from the connection.
+/// The number and the total size of waiting requests at which the gateway stops taking messages from the connection.
 const WAITING_MAX: usize = 2048;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 /// The maximum number of recalls and reschedules in progress, and of lookups for unroutable messages.
 const CONCURRENT_MAX: usize = 64;
+/// The same, together with management requests.
+const RUNNING_MAX: usize = 2 * CONCURRENT_MAX;
 
 /// A message that a client has sent.
 pub enum Request {
@@ -98,9 +100,11 @@ impl Requests {
         !self.waiting.is_empty()
     }
 
-    /// Returns true if the connection must not be read.
+    /// Returns true if no request may be added.
     pub fn is_full(&self) -> bool {
-        self.waiting.len() >= WAITING_MAX || self.waiting_bytes >= WAITING_BYTES_MAX
+        self.waiting.len() >= WAITING_MAX
+            || self.waiting_bytes >= WAITING_BYTES_MAX
+            || self.running.len() >= RUNNING_MAX
     }
 
     /// Adds a request whose message had the size `bytes`.
@@ -150,7 +154,7 @@ impl Requests {
         match std::task::ready!(submitting.poll_unpin(task)) {
             Ok(confirm) => *latest = Submitted::Confirming(confirm, std::mem::take(exchange)),
             Err(error) => {
-                completed.push(Completion::new(*origin, Verdict::Rejected(error.into())));
+                completed.push(Completion::new(*origin, Verdict::Rejected(rejection(error))));
                 self.submitted.pop_back();
             }
         }

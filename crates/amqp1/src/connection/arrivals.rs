@@ -1,6 +1,7 @@
 //! Turns the messages that a client sends into requests, and answers them.
 
 use bytes::Bytes;
+use dwell_amqp::Code;
 use dwell_amqp::common::Operation;
 
 use super::state::{Connection, End};
@@ -9,6 +10,9 @@ use crate::error::Error;
 use crate::link::{Arrival, Destination, Link};
 use crate::message::{Sections, inbound};
 use crate::requests::{Completion, LinkId, Mutation, Origin, ReplyTo, Request, Verdict};
+
+/// The maximum size of the replies that wait for credit on one connection.
+const REPLY_BYTES_MAX: usize = 512 * 1024;
 
 impl Connection {
     /// Starts the request in a message, or rejects it.
@@ -21,13 +25,11 @@ impl Connection {
     /// Sends the outcomes of the requests that have ended, and their replies.
     pub(super) fn answer_completed(&mut self) -> Result<(), End> {
         for Completion { origin, verdict, reply } in std::mem::take(&mut self.completed) {
-            if let Some((id, reply)) = reply
-                && let Some(Link::Outgoing(link)) = self.link(id)
-                && let Err(error) = link.push_reply(reply)
-            {
-                self.failed.push((id, error));
+            if let Some((id, reply)) = reply {
+                self.push_reply(id, reply);
             }
 
+            self.stalled_since.take_if(|_| !matches!(verdict, Verdict::Rejected(_)));
             let is_attached = self.count_answer(origin.link);
             match (verdict, origin.delivery_id) {
                 (Verdict::Rejected(error), _) if error.ends_connection() => return Err(error.into()),
@@ -45,8 +47,16 @@ impl Connection {
         Ok(())
     }
 
-    fn link(&mut self, id: LinkId) -> Option<&mut Link> {
-        self.sessions.get_mut(&id.channel)?.link(id)
+    fn push_reply(&mut self, id: LinkId, reply: Bytes) {
+        let outgoing =
+            self.links().filter_map(|(_, link)| if let Link::Outgoing(link) = link { Some(link) } else { None });
+        let waiting_bytes: usize = outgoing.map(|link| link.reply_bytes()).sum();
+        if waiting_bytes >= REPLY_BYTES_MAX {
+            let reason = format!("{waiting_bytes} bytes of replies wait on this connection; grant their links credit");
+            self.failed.push((id, Error::new(Code::ResourceError, reason)));
+        } else if let Some(Link::Outgoing(link)) = self.link(id) {
+            link.push_reply(reply);
+        }
     }
 
     /// Returns false if the link has been detached.
@@ -74,7 +84,7 @@ impl Connection {
                 queue: address.routing_key,
                 headers: inbound::mutation_headers(&message, &sections)?,
                 reply_to: sections.properties.reply_to.map(|address| self.reply_to(address)).transpose()?,
-                reply_id: sections.properties.reply_id.to_vec(),
+                reply_id: inbound::reply_id(&sections)?.to_vec(),
             })),
             None => {
                 let publication = inbound::publication(&message, &sections, &address, &self.context.account.user)?;

@@ -1,6 +1,6 @@
 //! Handles the frames of an open connection.
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use dwell_amqp::Code;
 
 use super::state::{CHANNEL_MAX, Connection, End};
@@ -39,7 +39,7 @@ impl Connection {
         };
 
         match performative {
-            Performative::Transfer(transfer) => self.on_transfer(*channel, &transfer, body).await?,
+            Performative::Transfer(transfer) => self.on_transfer(*channel, &transfer).await?,
             Performative::Flow(flow) => session.on_flow(&flow, &mut self.output)?,
             Performative::Disposition(disposition) => {
                 session.on_disposition(&disposition, &mut self.output, &mut self.failed)?;
@@ -95,7 +95,7 @@ impl Connection {
         Ok(())
     }
 
-    async fn on_transfer(&mut self, channel: u16, transfer: &Transfer<'_>, frame: &Bytes) -> Result<(), End> {
+    async fn on_transfer(&mut self, channel: u16, transfer: &Transfer<'_>) -> Result<(), End> {
         let Some(session) = self.sessions.get_mut(&channel) else { return Ok(()) };
         session.window.count_received();
         let link = match session.link_with_handle(transfer.handle)? {
@@ -104,15 +104,16 @@ impl Connection {
             None => return Ok(()),
         };
 
-        let bytes_max = INCOMPLETE_MESSAGES_MAX * link.message_bytes_max().max(self.context.body_bytes_max());
-        // Waiting for memory can take as long as publishing is blocked.
-        let arrival = tokio::select! {
-            biased;
-            received = link.receive(transfer, frame, (&mut self.bodies, &self.owner)) => received?,
-            () = self.socket.closed() => return Err(End::Lost),
+        let id = link.id;
+        let needed_bytes = link.bytes_to_reserve(transfer);
+        let is_admitted = self.admit(id, needed_bytes).await?;
+        // The link may have failed during the wait.
+        let Some(Link::Incoming(link)) = self.sessions.get_mut(&channel).and_then(|session| session.link(id)) else {
+            return Ok(());
         };
 
-        match arrival {
+        let bytes_max = INCOMPLETE_MESSAGES_MAX * link.message_bytes_max().max(self.context.body_bytes_max());
+        match link.receive(transfer, is_admitted, &mut self.bodies)? {
             Some(arrival) => {
                 let destination = link.destination.clone();
                 self.submit(arrival, destination);

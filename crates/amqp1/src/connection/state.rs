@@ -1,11 +1,15 @@
 //! The state of an open connection.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dwell_amqp::common::{Bodies, Login, Owner, Peer, UnackedMemory};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, Sleep, sleep};
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::codec::descriptor::DETACH;
 use crate::context::Context;
@@ -17,6 +21,8 @@ use crate::session::{Failed, Session};
 
 /// The highest channel on which a session can begin.
 pub const CHANNEL_MAX: u16 = 1023;
+/// The time without a frame after which a connection is dropped. Clients are asked to send one in half of it.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reason that a connection ends.
 #[derive(Debug)]
@@ -54,6 +60,12 @@ pub struct Connection {
     pub(super) bodies: Bodies<LinkId>,
     pub(super) owner: Owner,
     pub(super) unacked_memory: UnackedMemory,
+    /// The time since which messages have lacked room, and no request has succeeded.
+    pub(super) stalled_since: Option<Instant>,
+    pub(super) last_read_at: Instant,
+    /// The timer for the next check of the timeouts.
+    pub(super) check: Pin<Box<Sleep>>,
+    pub(super) stopping: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
 impl Connection {
@@ -75,12 +87,21 @@ impl Connection {
             bodies: shared.bodies.connection(),
             owner: Owner::new((namespace.to_owned(), user.to_owned())),
             unacked_memory: shared.consumer_budget.unacked_memory(namespace, user),
+            stalled_since: None,
+            last_read_at: Instant::now(),
+            check: Box::pin(sleep(IDLE_TIMEOUT)),
+            stopping: Box::pin(context.peer.stopping.clone().cancelled_owned()),
             context,
         }
     }
 
     pub(super) fn links(&self) -> impl Iterator<Item = (LinkId, &Link)> {
         self.sessions.values().flat_map(Session::links)
+    }
+
+    /// Returns a link unless it has been detached.
+    pub(super) fn link(&mut self, id: LinkId) -> Option<&mut Link> {
+        self.sessions.get_mut(&id.channel)?.link(id)
     }
 
     /// Returns the number of deliveries that the client has not settled.

@@ -124,6 +124,15 @@ async fn open_incoming(context: &Context, id: LinkId, attach: &Attach<'_>) -> Re
 }
 
 async fn open_outgoing(context: &Context, attach: &Attach<'_>) -> Result<Outgoing, Error> {
+    let priority = match attach.properties.get("rabbitmq:priority")? {
+        Value::Int(priority) => Some(priority),
+        Value::Long(priority) => i32::try_from(priority).ok(),
+        Value::Unsigned(priority) => i32::try_from(priority).ok(),
+        Value::Null => Some(0),
+        _ => None,
+    };
+    let priority = priority.ok_or_else(|| Error::invalid("`rabbitmq:priority` must be a 32-bit integer"))?;
+
     let topology = &context.topology;
     let (queue, reply_name) = match attach.source.address {
         _ if attach.source.is_dynamic => {
@@ -138,14 +147,6 @@ async fn open_outgoing(context: &Context, attach: &Attach<'_>) -> Result<Outgoin
         }
     };
 
-    let priority = match attach.properties.get("rabbitmq:priority")? {
-        Value::Int(priority) => Some(priority),
-        Value::Long(priority) => i32::try_from(priority).ok(),
-        Value::Unsigned(priority) => i32::try_from(priority).ok(),
-        Value::Null => Some(0),
-        _ => None,
-    };
-    let priority = priority.ok_or_else(|| Error::invalid("`rabbitmq:priority` must be a 32-bit integer"))?;
     Ok(Outgoing::new(attach, Some(Subscription::open(context, queue, attach.name, priority).await?), reply_name))
 }
 

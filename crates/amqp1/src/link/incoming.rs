@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dwell_amqp::Code;
-use dwell_amqp::common::{BODY_TIMEOUT, Bodies, Owner, SMALL_BODY_BYTES};
+use dwell_amqp::common::{BODY_TIMEOUT, Bodies, SMALL_BODY_BYTES};
 use tokio::time::Instant;
 
 use crate::address::Address;
@@ -16,7 +16,10 @@ use crate::window::LinkFlow;
 /// The credit of a publisher. It is renewed when half of it is used, unless the connection's publishes are waiting.
 const CREDIT: u32 = 512;
 
-/// Where the messages of a link go.
+const BLOCKED: &str = "publishing is blocked, and this message would hold up the connection's settlements; send it \
+                       again later, or publish on a connection of its own";
+
+/// The destination of a link's messages.
 #[derive(Debug, Clone)]
 pub enum Destination {
     Fixed(Address),
@@ -45,7 +48,7 @@ struct Partial {
 
 #[derive(Debug)]
 pub struct Incoming {
-    id: LinkId,
+    pub id: LinkId,
     pub destination: Destination,
     /// The queue that exists for as long as this link.
     pub temporary_queue: Option<String>,
@@ -121,16 +124,27 @@ impl Incoming {
         self.unanswered = self.unanswered.saturating_sub(1);
     }
 
-    /// Takes a transfer frame whose payload is part of `frame`, waiting for memory if necessary.
+    /// Returns the memory to reserve for the message before [`Self::receive`] takes `transfer`, unless it has enough.
+    pub fn bytes_to_reserve(&self, transfer: &Transfer<'_>) -> Option<usize> {
+        match self.partial.as_ref().map(|partial| &partial.received) {
+            // The limits on waiting requests bound the memory for small messages.
+            None if !transfer.more && transfer.payload.len() <= SMALL_BODY_BYTES => None,
+            None => self.grown_capacity(&Vec::new(), transfer),
+            Some(Ok(buffer)) => self.grown_capacity(buffer, transfer),
+            Some(Err(_)) => None,
+        }
+    }
+
+    /// Takes a transfer frame. Unless it `is_admitted`, its message is discarded.
     ///
     /// # Errors
     ///
     /// Fails if the frame starts a delivery without credit or without an ID.
-    pub async fn receive(
+    pub fn receive(
         &mut self,
         transfer: &Transfer<'_>,
-        frame: &Bytes,
-        (bodies, owner): (&mut Bodies<LinkId>, &Owner),
+        is_admitted: bool,
+        bodies: &mut Bodies<LinkId>,
     ) -> Result<Option<Arrival>, Error> {
         let Partial { mut origin, mut received, .. } = match self.partial.take() {
             Some(partial) => partial,
@@ -139,13 +153,13 @@ impl Incoming {
         origin.delivery_id.take_if(|_| transfer.settled);
 
         if let Ok(buffer) = &mut received {
-            let bytes = buffer.len() + transfer.payload.len();
-            if bytes > self.message_bytes_max {
+            if buffer.len() + transfer.payload.len() > self.message_bytes_max {
                 received = Err(self.too_large());
-            } else if buffer.is_empty() && !transfer.more && !transfer.aborted {
-                return Ok(Some(self.arrive_whole(origin, frame.slice_ref(transfer.payload), (bodies, owner)).await));
+            } else if !is_admitted {
+                received = Err(Error::new(Code::ResourceError, BLOCKED));
             } else {
-                self.grow(buffer, bytes, (bodies, owner)).await;
+                // Even a whole message is copied, because a slice would keep the read buffer allocated.
+                buffer.reserve_exact(self.grown_capacity(buffer, transfer).map_or(0, |bytes| bytes - buffer.len()));
                 buffer.extend_from_slice(transfer.payload);
             }
         }
@@ -181,26 +195,12 @@ impl Incoming {
         Ok(Partial { origin, received, deadline: Instant::now() })
     }
 
-    /// Makes room for `bytes` in `buffer`. A message does not announce its size, so the reservation doubles.
-    async fn grow(&self, buffer: &mut Vec<u8>, bytes: usize, (bodies, owner): (&mut Bodies<LinkId>, &Owner)) {
-        if bytes > buffer.capacity() {
-            let capacity = bytes.max(2 * buffer.capacity()).min(self.message_bytes_max);
-            Box::pin(bodies.reserve(owner.clone(), self.id, capacity)).await;
-            buffer.reserve_exact(capacity - buffer.len());
-        }
-    }
-
-    async fn arrive_whole(
-        &mut self,
-        origin: Origin,
-        message: Bytes,
-        (bodies, owner): (&mut Bodies<LinkId>, &Owner),
-    ) -> Arrival {
-        // The limits on waiting requests bound the memory for small messages.
-        if message.len() > SMALL_BODY_BYTES {
-            Box::pin(bodies.reserve(owner.clone(), self.id, message.len())).await;
-        }
-        self.arrive(origin, Ok(message), bodies)
+    /// Returns the capacity that `buffer` must grow to for `transfer`. A message does not announce its size, so the
+    /// capacity doubles.
+    fn grown_capacity(&self, buffer: &Vec<u8>, transfer: &Transfer<'_>) -> Option<usize> {
+        let bytes = buffer.len() + transfer.payload.len();
+        let must_grow = bytes > buffer.capacity() && bytes <= self.message_bytes_max;
+        must_grow.then(|| bytes.max(2 * buffer.capacity()).min(self.message_bytes_max))
     }
 
     fn arrive(&mut self, origin: Origin, mut message: Result<Bytes, Error>, bodies: &mut Bodies<LinkId>) -> Arrival {

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::task::{Context as TaskContext, Poll, ready};
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use dwell_amqp::Code;
 use dwell_amqp::common::{Settlement, Unacked, UnackedDelivery};
 use dwell_client::{Delivery, Error as ClientError};
 use dwell_pools::{TransferError, Transferred};
@@ -22,9 +21,8 @@ use crate::window::{LinkFlow, TransferFrame, Window};
 
 /// The size of the frames that a link may write before the next link has its turn.
 const TURN_BYTES: usize = 64 * 1024;
-/// The maximum number, and total size, of the replies that wait for a link's credit.
-const REPLIES_MAX: usize = 1024;
-const REPLY_BYTES_MAX: usize = 512 * 1024;
+/// An upper bound on the memory of a waiting reply, beyond its bytes.
+const REPLY_OVERHEAD_BYTES: usize = 128;
 
 /// The parts of a session and its connection that a link writes to.
 pub struct Wire<'a> {
@@ -103,16 +101,14 @@ impl Outgoing {
     }
 
     /// Queues a message from the gateway itself.
-    ///
-    /// # Errors
-    ///
-    /// Fails if too many wait for credit already.
-    pub fn push_reply(&mut self, reply: Bytes) -> Result<(), Error> {
-        if self.replies.len() >= REPLIES_MAX || self.replies.iter().map(Bytes::len).sum::<usize>() >= REPLY_BYTES_MAX {
-            return Err(Error::new(Code::ResourceError, "too many replies wait for this link; grant it credit"));
-        }
+    pub fn push_reply(&mut self, reply: Bytes) {
         self.replies.push_back(reply);
-        Ok(())
+    }
+
+    /// Returns the memory of the replies that have not been sent completely.
+    pub fn reply_bytes(&self) -> usize {
+        let started = self.sending.iter().filter(|sending| sending.leased.is_none()).map(|sending| &sending.rest);
+        self.replies.iter().chain(started).map(|reply| reply.len() + REPLY_OVERHEAD_BYTES).sum()
     }
 
     /// Tells the cluster how many messages this link can send. `may_lease` is false if its session can send none.

@@ -90,8 +90,9 @@ impl Subscription {
         // The unsettled messages may include leases that the cluster has revoked, so they must not count as credit.
         let limit = if sendable == 0 { 0 } else { self.window.unacked().saturating_add(sendable) };
         if let Some(credit) = self.window.change(limit) {
-            // Ignore the error. If the consumer has closed, its stream reports the cause.
-            let _ = self.consumer.set_credit(credit).await;
+            // The command waits in a FIFO queue, behind earlier settlements and ahead of new ones. Ignore the error. If
+            // the consumer has closed, its stream reports the cause.
+            let _ = self.settlements.drive_while(self.consumer.set_credit(credit)).await;
         }
         self.settlements.send_acks();
     }

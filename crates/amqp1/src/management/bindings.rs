@@ -111,7 +111,8 @@ fn arguments_of(binding: &Binding) -> Result<Table, Error> {
     let candidates = [None, Some("all"), Some("any"), Some("all-with-x"), Some("any-with-x")].map(with_match);
     let is_declared =
         |arguments: &Table| binding.declared_with.is_empty() || binding_signature(arguments) == binding.declared_with;
-    let unknown = || Error::invalid("a binding has arguments that cannot be listed; remove it with `dwell unbind`");
+    let unknown =
+        || Error::invalid("a binding has arguments that cannot be listed; remove it with `dwell exchange unbind`");
     candidates.into_iter().find(is_declared).ok_or_else(unknown)
 }
 

@@ -6,6 +6,7 @@ use dwell_amqp::common::typed_text;
 
 use crate::codec::encoder::Encoder;
 use crate::codec::value::{Decoded, Items, Malformed, Value};
+use crate::error::Error;
 
 /// The maximum nesting depth of a converted value. It bounds the stack, and is within the depth that tables allow.
 const DEPTH_MAX: usize = 16;
@@ -23,7 +24,7 @@ pub fn to_table(map: Items<'_>) -> Decoded<Table> {
 }
 
 /// Formats a UUID in its usual, hyphenated form.
-pub fn uuid_text(uuid: [u8; 16]) -> String {
+fn uuid_text(uuid: [u8; 16]) -> String {
     [&uuid[..4], &uuid[4..6], &uuid[6..8], &uuid[8..10], &uuid[10..]].map(hex::encode).join("-")
 }
 
@@ -35,7 +36,10 @@ fn convert(value: Value<'_>, depth: usize) -> Decoded<Field> {
     Ok(match value {
         Value::Null => Field::Nothing,
         Value::Bool(flag) => Field::Bool(flag),
-        Value::Unsigned(number) => i64::try_from(number).map_or(Field::Float(number as f64), Field::Integer),
+        Value::Unsigned(number) => {
+            // A float would make neighboring numbers equal.
+            i64::try_from(number).map_or_else(|_| Field::Text(number.to_string().into()), Field::Integer)
+        }
         Value::Int(number) => Field::Integer(number.into()),
         Value::Long(number) => Field::Integer(number),
         Value::Float(number) => Field::Float(number),
@@ -97,4 +101,29 @@ pub fn write_simple_entry(encoder: &mut Encoder<'_>, entry: &Entry) {
         compound @ (Field::List(_) | Field::Table(_)) => _ = encoder.string(&typed_text(compound).1),
         _ => write_entry(encoder, entry),
     }
+}
+
+/// Converts an ID to the text by which the message can be recalled.
+pub fn id(name: &str, id: Value<'_>) -> Result<Option<Bytes>, Error> {
+    match id {
+        Value::Null => return Ok(None),
+        Value::String(text) | Value::Symbol(text) => short(name, text.as_bytes()),
+        Value::Binary(bytes) if std::str::from_utf8(bytes).is_ok() => short(name, bytes),
+        Value::Binary(bytes) => short(name, hex::encode(bytes).as_bytes()),
+        Value::Unsigned(number) => Ok(number.to_string().into()),
+        Value::Int(number) => Ok(number.to_string().into()),
+        Value::Long(number) => Ok(number.to_string().into()),
+        Value::Uuid(uuid) => Ok(uuid_text(uuid).into()),
+        _ => Err(Error::invalid(format!("the property `{name}` must be a string, an integer, a UUID or a binary"))),
+    }
+    .map(Some)
+}
+
+/// Copies a property, unless it is too long for 0-9-1.
+pub fn short(name: &str, bytes: &[u8]) -> Result<Bytes, Error> {
+    if bytes.len() > NAME_BYTES_MAX {
+        let reason = format!("the property `{name}` must be at most {NAME_BYTES_MAX} bytes (got {})", bytes.len());
+        return Err(Error::invalid(reason));
+    }
+    Ok(Bytes::copy_from_slice(bytes))
 }

@@ -7,8 +7,9 @@ use dwell_amqp::codec::{Properties, Table, Value as Field};
 use dwell_amqp::common::{DURATION_MS_MAX, Delay, message_with_sections, now_ms};
 use dwell_amqp::connection::Content;
 use dwell_client::PublishMessage;
+use dwell_proto::api::reserved_headers::CALENDAR_TIMING;
 
-use super::fields::{NAME_BYTES_MAX, uuid_text};
+use super::fields::{id, short};
 use super::sections::{Body, Sections};
 use super::{headers, stored};
 use crate::address::Address;
@@ -55,9 +56,21 @@ pub fn mutation_headers(encoded: &[u8], sections: &Sections<'_>) -> Result<Table
     headers::of_mutation(sections)
 }
 
+/// Returns the encoded ID that the reply to a request carries, after checking its size.
+pub fn reply_id<'a>(sections: &Sections<'a>) -> Result<&'a [u8], Error> {
+    id("message-id", sections.properties.message_id)?;
+    id("correlation-id", sections.properties.correlation_id)?;
+    Ok(sections.properties.reply_id)
+}
+
 /// Returns the delay that the annotations of the outcome `modified` ask for.
 pub fn retry_delay(annotations: Items<'_>) -> Result<Option<Duration>, Error> {
-    let delay_ms = match Delay::requested_by(&headers::of_outcome(annotations)?)? {
+    let headers = headers::of_outcome(annotations)?;
+    if let Some(name) = CALENDAR_TIMING.into_iter().find(|name| headers.get(name).is_some()) {
+        return Err(Error::invalid(format!("an outcome cannot have '{name}'; give the queue a calendar instead")));
+    }
+
+    let delay_ms = match Delay::requested_by(&headers)? {
         Some(Delay::After(delay_ms) | Delay::AtDelayedExchange(delay_ms)) => delay_ms,
         Some(Delay::Until(at_ms)) => at_ms - now_ms(),
         None => return Ok(None),
@@ -113,7 +126,7 @@ fn properties(sections: &Sections<'_>, headers: Option<Table>) -> Result<Propert
         priority: sections.priority,
         correlation_id: id("correlation-id", given.correlation_id)?,
         reply_to: text("reply-to", reply_address.as_ref().and_then(Address::queue).or(given.reply_to))?,
-        expiration: ttl_ms(sections).map(|ttl_ms| ttl_ms.to_string().into()),
+        expiration: ttl_ms(sections)?.map(|ttl_ms| ttl_ms.to_string().into()),
         message_id: id("message-id", given.message_id)?,
         timestamp: given.creation_time_ms.and_then(|at_ms| u64::try_from(at_ms / 1000).ok()),
         // RabbitMQ marks such bodies in the same way.
@@ -125,33 +138,19 @@ fn properties(sections: &Sections<'_>, headers: Option<Table>) -> Result<Propert
 }
 
 /// Returns the time to live. The absolute time is only a fallback, because it depends on the client's clock.
-fn ttl_ms(sections: &Sections<'_>) -> Option<i64> {
+fn ttl_ms(sections: &Sections<'_>) -> Result<Option<i64>, Error> {
     // Spring reports a missing TTL as the highest value, and sends that back when it republishes a message.
-    let ttl_ms = sections.ttl_ms.filter(|ttl_ms| *ttl_ms != u32::MAX);
-    let expires_at_ms = sections.properties.absolute_expiry_time_ms.filter(|at_ms| *at_ms != 0);
-    ttl_ms.map(i64::from).or_else(|| Some(expires_at_ms?.saturating_sub(now_ms()).max(0)))
-}
-
-/// Converts an ID to the text by which the message can be recalled.
-fn id(name: &str, id: Value<'_>) -> Result<Option<Bytes>, Error> {
-    match id {
-        Value::Null => return Ok(None),
-        Value::String(text) | Value::Symbol(text) => short(name, text.as_bytes()),
-        Value::Binary(bytes) if std::str::from_utf8(bytes).is_ok() => short(name, bytes),
-        Value::Binary(bytes) => short(name, hex::encode(bytes).as_bytes()),
-        Value::Unsigned(number) => Ok(number.to_string().into()),
-        Value::Int(number) => Ok(number.to_string().into()),
-        Value::Long(number) => Ok(number.to_string().into()),
-        Value::Uuid(uuid) => Ok(uuid_text(uuid).into()),
-        _ => Err(Error::invalid(format!("the property `{name}` must be a string, an integer, a UUID or a binary"))),
+    if let Some(ttl_ms) = sections.ttl_ms.filter(|ttl_ms| *ttl_ms != u32::MAX) {
+        return Ok(Some(ttl_ms.into()));
     }
-    .map(Some)
-}
-
-fn short(name: &str, bytes: &[u8]) -> Result<Bytes, Error> {
-    if bytes.len() > NAME_BYTES_MAX {
-        let reason = format!("the property `{name}` must be at most {NAME_BYTES_MAX} bytes (got {})", bytes.len());
-        return Err(Error::invalid(reason));
+    let Some(at_ms) = sections.properties.absolute_expiry_time_ms.filter(|at_ms| *at_ms != 0) else { return Ok(None) };
+    // A dead letter has lost its TTL, but the time is a part of its bare message.
+    if sections.message_annotations.get("x-opt-deaths")? != Value::Null {
+        return Ok(None);
     }
-    Ok(Bytes::copy_from_slice(bytes))
+
+    match at_ms.saturating_sub(now_ms()) {
+        ttl_ms @ 1.. => Ok(Some(ttl_ms)),
+        _ => Err(Error::invalid(format!("`absolute-expiry-time` has passed (got {at_ms}); remove it, or set `ttl`"))),
+    }
 }

@@ -16,7 +16,7 @@ use crate::codec::encoder::Encoder;
 /// The annotation in which RabbitMQ passes on the 0-9-1 property `type`.
 const BASIC_TYPE: &str = "x-basic-type";
 
-/// What a delivery adds to its message.
+/// The information that a delivery adds to its message.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Envelope<'a> {
     pub exchange: &'a str,

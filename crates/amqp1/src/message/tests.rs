@@ -158,7 +158,7 @@ fn a_delay_of_any_type_applies_in_either_section() {
         Bytes::from_static(&[0x74, 0x32, 0x80, 0x13, 0x88]),
     ];
     for section in [MESSAGE_ANNOTATIONS, APPLICATION_PROPERTIES] {
-        for name in ["x-delay", "x-opt-delivery-delay", "x-dwell-delay", "x_dwell_delay"] {
+        for name in ["x-delay", "x-opt-delivery-delay", "x-dwell-delay", "x_dwell_delay", "x_delay"] {
             for value in &values {
                 let message = with_entry(section, name, value);
                 assert!(has_timing(&message, |it| it.delay(Duration::from_secs(5))), "{name}: {value:?}");
@@ -166,7 +166,7 @@ fn a_delay_of_any_type_applies_in_either_section() {
         }
 
         let due_ms = now_ms() / 1000 * 1000 + 60_999;
-        for name in ["x-opt-delivery-time", "x-opt-scheduled-enqueue-time", "x_dwell_due_at"] {
+        for name in ["x-opt-delivery-time", "x-opt-scheduled-enqueue-time", "x_dwell_due_at", "x_opt_delivery_time"] {
             for value in [encode(|it| _ = it.long(due_ms)), encode(|it| _ = it.timestamp(due_ms))] {
                 assert!(has_timing(&with_entry(section, name, &value), |it| it.due_at_ms(due_ms)), "{name}");
             }
@@ -186,6 +186,42 @@ fn the_latest_of_several_delays_applies_once() {
 
     let delivered = round_trip(&message).unwrap();
     assert_eq!(Sections::read(&delivered).unwrap().message_annotations.get("x-delay"), Ok(Value::Null));
+}
+
+#[test]
+fn a_condition_that_cannot_be_compared_exactly_is_refused() {
+    let of = |name: &str, value: Bytes| {
+        let request = with_entry(APPLICATION_PROPERTIES, name, &value);
+        inbound::mutation_headers(&request, &Sections::read(&request).unwrap())
+    };
+    let long_name = "n".repeat(256);
+
+    assert!(
+        of(&format!("x-dwell-match-{}", &long_name[1..]), encode(|it| _ = it.int(1))).unwrap().get(MATCH).is_some()
+    );
+    assert!(of(&format!("x-dwell-match-{long_name}"), encode(|it| _ = it.int(1))).is_err());
+    assert!(of("x-dwell-match-at", encode(|it| _ = it.timestamp(1001))).is_err());
+    assert!(of(MATCH, encode(|it| _ = it.map(|map| _ = map.int(1).int(1)))).is_err());
+
+    let large = |number| of("x-dwell-match-n", encode(|it| _ = it.ulong(number))).unwrap();
+    assert_ne!(large(u64::MAX), large(u64::MAX - 1));
+
+    for id in [encode(|it| _ = it.ulong(u64::MAX)), encode(|it| _ = it.binary(&[0xff, 1]))] {
+        let message = stored(&encode(|it| _ = it.descriptor(PROPERTIES).list(|fields| _ = fields.encoded(1, &id))));
+        assert_eq!(of(MESSAGE_ID, id).unwrap().get(MESSAGE_ID), Some(Field::Text(message.message_id.into())));
+    }
+}
+
+#[test]
+fn a_past_expiry_time_is_refused_unless_a_dead_letter_is_republished() {
+    let expired = encode(|it| {
+        it.descriptor(PROPERTIES).list(|fields| _ = fields.encoded(8, &[0x40; 8]).timestamp(now_ms() - 1000));
+    });
+    assert!(publish(&expired).unwrap_err().failure.reason.contains("absolute-expiry-time"));
+
+    let deaths = with_entry(MESSAGE_ANNOTATIONS, "x-opt-deaths", &encode(|it| _ = it.list(|_| {})));
+    let message = stored(&[deaths, expired].concat().into());
+    assert_eq!(Sections::read(&deliver(&message)).unwrap().ttl_ms, None);
 }
 
 #[test]
@@ -220,7 +256,6 @@ fn the_ttl_is_that_of_the_header_or_else_the_time_until_the_expiry() {
     const SIXTY_DAYS_MS: i64 = 60 * 86_400_000;
     assert_eq!(ttl_of(Some(2000), 1), Some(2000));
     assert_eq!(ttl_of(Some(u32::MAX), 0), None);
-    assert_eq!(ttl_of(None, 1), Some(0));
     assert!(ttl_of(None, now_ms() + SIXTY_DAYS_MS).is_some_and(|ms| ms > u32::MAX.into() && ms <= SIXTY_DAYS_MS));
 }
 

@@ -70,8 +70,10 @@ impl Fixture {
 
     /// Publishes messages to [`QUEUE`] whose bodies count from 0.
     pub async fn fill(&self, count: usize) {
-        let messages = (0..count).map(|number| PublishMessage::new(QUEUE, number.to_string()));
-        self.client.publish(messages.collect()).await.unwrap();
+        let messages: Vec<_> = (0..count).map(|number| PublishMessage::new(QUEUE, number.to_string())).collect();
+        for batch in messages.chunks(1000) {
+            self.client.publish(batch.to_vec()).await.unwrap();
+        }
     }
 
     pub async fn counts(&self) -> QueueCounts {

@@ -319,8 +319,10 @@ impl RawClient {
 
     async fn read(&mut self, kind: FrameKind) -> Frame {
         loop {
-            if let Some(frame) = read_frame(&mut self.buffer, kind, FRAME_BYTES_MAX).unwrap() {
-                return Frame(frame.body);
+            while let Some(frame) = read_frame(&mut self.buffer, kind, FRAME_BYTES_MAX).unwrap() {
+                if !frame.body.is_empty() {
+                    return Frame(frame.body);
+                }
             }
             let read = tokio::time::timeout(2 * READY_TIMEOUT, self.socket.read_buf(&mut self.buffer)).await;
             assert!(matches!(read, Ok(Ok(1..))), "{read:?} after {:?}", self.skipped.back());
