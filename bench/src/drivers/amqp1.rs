@@ -24,7 +24,7 @@ type Endpoint = (SessionHandle<()>, ConnectionHandle<()>);
 
 /// A load driver for brokers that speak AMQP 1.0 with RabbitMQ's addresses.
 pub struct Amqp1Driver {
-    /// The same queues as for 0-9-1 are declared over that protocol.
+    /// The 0-9-1 driver, which declares the queues.
     declaring: AmqpDriver,
     /// The nodes to connect to in turn. With only one queue, that is its leader, which is the first node.
     addresses: Vec<String>,

@@ -1,4 +1,4 @@
-//! What a gateway keeps about the messages that it has leased for its clients.
+//! The state of the messages that a gateway has leased for its clients.
 
 pub mod source_queue;
 pub mod consumer_budget;

@@ -1,4 +1,4 @@
-//! Who a connection belongs to, from its login until its cleanup.
+//! A connection's user and virtual host, from its login until its cleanup.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

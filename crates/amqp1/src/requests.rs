@@ -31,6 +31,7 @@ const CONCURRENT_MAX: usize = 64;
 const RUNNING_MAX: usize = 2 * CONCURRENT_MAX;
 
 /// A message that a client has sent.
+#[expect(clippy::large_enum_variant, reason = "nearly all requests are publishes")]
 pub enum Request {
     /// A message to publish, with its exchange.
     Publish(PublishMessage, String),

@@ -1,4 +1,4 @@
-//! What a channel remembers of the queues and exchanges that it has used.
+//! A channel's cache of the queues and exchanges that it has used.
 
 use dwell_client::{Binding, Queue};
 

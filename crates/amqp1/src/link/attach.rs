@@ -25,7 +25,7 @@ const NAME_BYTES_MAX: usize = 255;
 
 /// An attached link.
 pub enum Link {
-    Incoming(Incoming),
+    Incoming(Box<Incoming>),
     Outgoing(Box<Outgoing>),
 }
 
@@ -34,11 +34,11 @@ impl Link {
     pub async fn close(self, context: &Context, unsettled: Vec<UnackedDelivery>, departure: Departure) {
         match self {
             Link::Outgoing(link) => link.close(unsettled, departure).await,
-            Link::Incoming(Incoming { temporary_queue: Some(queue), .. }) => {
+            Link::Incoming(link) => {
+                let Some(queue) = link.temporary_queue else { return };
                 // If this fails, the queue is deleted with its connection.
                 let _ = context.topology.delete_queue(queue, false, false).await;
             }
-            Link::Incoming(_) => {}
         }
     }
 }
@@ -60,7 +60,7 @@ pub async fn attach(context: &Context, id: LinkId, attach: &Attach<'_>, output: 
         let link = open_incoming(context, id, attach).await?;
         let created_queue = link.temporary_queue.clone();
         let message_bytes_max = link.message_bytes_max() as u64;
-        (Link::Incoming(link), created_queue, Some(message_bytes_max))
+        (Link::Incoming(Box::new(link)), created_queue, Some(message_bytes_max))
     };
 
     let descriptor = if attach.is_receiver { SOURCE } else { TARGET };
