@@ -31,7 +31,7 @@ const (
 	ClientProtocol_CLIENT_PROTOCOL_UNSPECIFIED ClientProtocol = 0
 	// The gRPC API, which the SDKs and the CLI use.
 	ClientProtocol_CLIENT_PROTOCOL_GRPC ClientProtocol = 1
-	// AMQP 0-9-1.
+	// AMQP 0-9-1 or 1.0.
 	ClientProtocol_CLIENT_PROTOCOL_AMQP ClientProtocol = 2
 )
 

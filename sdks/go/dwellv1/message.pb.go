@@ -264,7 +264,7 @@ type Message struct {
 	// at the queue's `priority_max`.
 	Priority uint32 `protobuf:"varint,7,opt,name=priority,proto3" json:"priority,omitempty"`
 	// Protocol-specific properties, which the broker stores as opaque bytes. For AMQP 0-9-1, these are the property flags
-	// and values from the content header. At most 120 KiB.
+	// and values from the content header. For AMQP 1.0, the message's sections follow them. At most 120 KiB.
 	Properties []byte `protobuf:"bytes,8,opt,name=properties,proto3" json:"properties,omitempty"`
 	// The types of non-text headers, keyed by header name. Each key must also be in `headers`. The types are used for
 	// matching in headers exchanges, and are passed on to clients of other protocols.
