@@ -13,7 +13,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// to send `connection.close` before the node exits.
 const REQUEUE_PERIOD: Duration = Duration::from_secs(2);
 
-/// Waits for `work` to finish. Returns `None` if it is still running [`GRACE_PERIOD`] after shutdown begins.
+/// Waits for `work` to finish. Returns `None` if it outlasts the grace period of a shutdown.
 ///
 /// The caller must pin `work`. If `work` were passed by value, the returned future would need space for two copies of
 /// it.
