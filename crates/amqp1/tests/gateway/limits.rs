@@ -69,7 +69,8 @@ async fn publishes_that_wait_at_a_quota_do_not_hold_up_the_settlement_that_clear
     until("the quota applies", async || publish_one().await.is_err()).await;
 
     let mut client = RawClient::open(fixture.socket(), None, "vhost:shop").await.unwrap();
-    let (receiver, sender) = (client.receiver(QUEUE).await, client.sender(QUEUE).await);
+    let receiver = client.receiver(QUEUE).await;
+    let sender = client.sender(QUEUE).await;
     client.grant(receiver, 1).await;
     let received = client.receive().await;
 
