@@ -8,5 +8,5 @@ mod attach;
 
 pub use self::attach::{Link, attach, write_refusal};
 pub use self::incoming::{Arrival, Destination};
-pub use self::outgoing::Wire;
+pub use self::outgoing::{Source, Wire};
 pub use self::subscription::Departure;

@@ -8,8 +8,7 @@ use dwell_amqp::common::{BODY_TIMEOUT, Unacked};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use crate::codec::descriptor::{ACCEPTED, DETACH, DISPOSITION, REJECTED, RELEASED};
-use crate::codec::encoder::Encoder;
+use crate::codec::descriptor::{ACCEPTED, DETACH, REJECTED, RELEASED};
 use crate::codec::performative::{Begin, Disposition, Flow, State};
 use crate::context::Context;
 use crate::error::Error;
@@ -106,13 +105,8 @@ impl Session {
     }
 
     /// Applies the client's outcome for the deliveries that the gateway has sent.
-    pub fn on_disposition(
-        &mut self,
-        disposition: &Disposition<'_>,
-        output: &mut Output,
-        failed: &mut Vec<Failed>,
-    ) -> Result<(), Error> {
-        let Disposition { is_receiver, first, last, settled, state, encoded_state } = *disposition;
+    pub fn on_disposition(&mut self, disposition: &Disposition<'_>, failed: &mut Vec<Failed>) -> Result<(), Error> {
+        let Disposition { is_receiver, first, last, settled, state } = *disposition;
         match state {
             State::Transactional => return Err(Error::transaction()),
             State::Undecided if !settled => return Ok(()),
@@ -128,14 +122,10 @@ impl Session {
             if let Some(Slot { id, link: Some(Link::Outgoing(link)) }) =
                 consumer.and_then(|handle| self.slots.get_mut(&(handle as u32)))
                 && let Some(subscription) = &mut link.subscription
-                && let Err(error) = subscription.conclude(of_link, state)
+                && let Err(error) = subscription.conclude(of_link, state, settled)
             {
                 failed.push((*id, error));
             }
-        }
-
-        if !settled {
-            write_disposition(output, self.window.channel, false, (first, last), |it| _ = it.encoded(1, encoded_state));
         }
         Ok(())
     }
@@ -152,13 +142,12 @@ impl Session {
 
         self.flush(output);
         let ids = (delivery_id, delivery_id);
-        let channel = self.window.channel;
         match verdict {
             Verdict::Accepted => self.accepted = Some(ids),
             Verdict::Released => {
-                write_disposition(output, channel, true, ids, |it| _ = it.descriptor(RELEASED).list(|_| {}));
+                self.window.write_disposition(output, true, ids, |it| _ = it.descriptor(RELEASED).list(|_| {}));
             }
-            Verdict::Rejected(error) => write_disposition(output, channel, true, ids, |state| {
+            Verdict::Rejected(error) => self.window.write_disposition(output, true, ids, |state| {
                 state.descriptor(REJECTED).list(|fields| error.write(fields));
             }),
         }
@@ -167,7 +156,7 @@ impl Session {
     /// Writes the acceptances that have been collected.
     pub fn flush(&mut self, output: &mut Output) {
         if let Some(ids) = self.accepted.take() {
-            write_disposition(output, self.window.channel, true, ids, |it| _ = it.descriptor(ACCEPTED).list(|_| {}));
+            self.window.write_disposition(output, true, ids, |it| _ = it.descriptor(ACCEPTED).list(|_| {}));
         }
     }
 
@@ -280,17 +269,4 @@ impl Session {
 
 fn unattached(handle: u32) -> Error {
     Error::not_allowed(format!("handle {handle} is not attached")).with_condition("amqp:session:unattached-handle")
-}
-
-/// Settles deliveries with the state that `write_state` appends.
-fn write_disposition(
-    output: &mut Output,
-    channel: u16,
-    is_receiver: bool,
-    (first, last): (u32, u32),
-    write_state: impl FnOnce(&mut Encoder<'_>),
-) {
-    output.write(channel, DISPOSITION, |fields| {
-        write_state(fields.boolean(is_receiver).uint(first).uint(last).boolean(true));
-    });
 }

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::codec::descriptor::{BEGIN, FLOW, TRANSFER};
+use crate::codec::descriptor::{BEGIN, DISPOSITION, FLOW, TRANSFER};
 use crate::codec::encoder::Encoder;
 use crate::codec::performative::{Begin, Flow};
 use crate::output::Output;
@@ -74,6 +74,19 @@ impl Window {
         });
     }
 
+    /// Settles deliveries with the state that `write_state` appends. `is_receiver` is the gateway's role.
+    pub fn write_disposition(
+        &self,
+        output: &mut Output,
+        is_receiver: bool,
+        (first, last): (u32, u32),
+        write_state: impl FnOnce(&mut Encoder<'_>),
+    ) {
+        output.write(self.channel, DISPOSITION, |fields| {
+            write_state(fields.boolean(is_receiver).uint(first).uint(last).boolean(true));
+        });
+    }
+
     /// Appends a transfer frame. The window must have room for it.
     pub fn write_transfer(&mut self, output: &mut Output, frame: TransferFrame, payload: &[u8]) {
         debug_assert!(self.frames_left > 0 && payload.len() <= output.payload_bytes_max());
@@ -91,7 +104,8 @@ impl Window {
     }
 }
 
-fn delivery_id(tag: u64) -> u32 {
+/// Returns the ID under which the client knows a delivery.
+pub fn delivery_id(tag: u64) -> u32 {
     tag.wrapping_sub(1) as u32
 }
 

@@ -7,6 +7,7 @@ use dwell_client::{Consumer, Delivery, Error};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::oneshot;
 
 use super::source_queue::SourceQueue;
 use super::unacked::UnackedDelivery;
@@ -49,18 +50,21 @@ impl Settlement {
 
     /// Acks, requeues or rejects `deliveries` as a batch. If `retry_delay` is `None`, the queue decides when and where
     /// to requeue retried messages.
-    async fn send(self, deliveries: Deliveries, retry_delay: Option<Duration>) {
-        let settled = match self {
+    async fn try_send(self, deliveries: Deliveries, retry_delay: Option<Duration>) -> Result<(), Error> {
+        match self {
             Settlement::Ack => Delivery::ack_all(&deliveries).await,
             Settlement::Requeue => Delivery::requeue_all(&deliveries, retry_delay).await,
             Settlement::Interrupt => Delivery::requeue_running_all(&deliveries, retry_delay).await,
             Settlement::Retry(_) => Delivery::nack_all(&deliveries, retry_delay).await,
             Settlement::Abandon { unsettled, .. } => Delivery::abandon_all(&deliveries, retry_delay, unsettled).await,
             Settlement::Reject => Delivery::reject_all(&deliveries).await,
-        };
-        match settled {
-            // Ignore a lost lease, because AMQP has no way to report it. The message is redelivered to another
-            // consumer.
+        }
+    }
+
+    /// Like [`Self::try_send`], for a client that expects no answer.
+    async fn send(self, deliveries: Deliveries, retry_delay: Option<Duration>) {
+        match self.try_send(deliveries, retry_delay).await {
+            // The message of a lost lease is redelivered to another consumer.
             Ok(()) | Err(Error::LeaseLost | Error::NotFound(_)) => {}
             Err(error) => tracing::debug!(%error, settlement = ?self, "failed to settle AMQP deliveries"),
         }
@@ -102,9 +106,25 @@ impl Settlements {
         }
     }
 
-    /// Queues a nack for a consumer's deliveries that makes them wait for `delay`, whatever the queue's backoff.
-    pub fn settle_with_delay(&mut self, deliveries: Vec<UnackedDelivery>, settlement: Settlement, delay: Duration) {
-        self.submit(deliveries.into_iter().map(|held| held.delivery).collect(), settlement, Some(delay));
+    /// Queues a request of its own for deliveries of one consumer. A `delay` overrides the queue's backoff.
+    ///
+    /// The receiver tells whether the cluster has committed the settlement of all of them. It may be dropped.
+    pub fn settle_and_confirm(
+        &mut self,
+        deliveries: Vec<UnackedDelivery>,
+        settlement: Settlement,
+        delay: Option<Duration>,
+    ) -> oneshot::Receiver<bool> {
+        let (settlement, delay) = match deliveries.first() {
+            Some(held) if delay.is_none() => settlement.resolve(&held.source),
+            _ => (settlement, delay),
+        };
+        let sending = settlement.try_send(deliveries.into_iter().map(|held| held.delivery).collect(), delay);
+
+        let (sender, is_committed) = oneshot::channel();
+        self.send_acks();
+        self.in_flight.push(sending.map(|sent| _ = sender.send(sent.is_ok())).boxed());
+        is_committed
     }
 
     /// Returns true if [`Self::next`] has nothing to drive.

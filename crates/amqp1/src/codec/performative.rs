@@ -96,8 +96,6 @@ pub struct Disposition<'a> {
     pub last: u32,
     pub settled: bool,
     pub state: State<'a>,
-    /// The state as the client sent it, or nothing if it sent none.
-    pub encoded_state: &'a [u8],
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -245,8 +243,7 @@ fn read_disposition<'a>(fields: &mut Items<'a>) -> Decoded<Disposition<'a>> {
     let first = required(fields.unsigned()?)?;
     let last = fields.unsigned()?.unwrap_or(first);
     let settled = fields.flag()?;
-    let (_, encoded_state) = { *fields }.encoded_field()?;
-    Ok(Disposition { is_receiver, first, last, settled, state: read_state(fields.described()?)?, encoded_state })
+    Ok(Disposition { is_receiver, first, last, settled, state: read_state(fields.described()?)? })
 }
 
 fn read_state(state: Option<Described<'_>>) -> Decoded<State<'_>> {

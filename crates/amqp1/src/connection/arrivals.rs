@@ -7,7 +7,7 @@ use dwell_amqp::common::Operation;
 use super::state::{Connection, End};
 use crate::address::Address;
 use crate::error::Error;
-use crate::link::{Arrival, Destination, Link};
+use crate::link::{Arrival, Destination, Link, Source};
 use crate::message::{Sections, inbound};
 use crate::requests::{Completion, LinkId, Mutation, Origin, ReplyTo, Request, Verdict};
 
@@ -108,7 +108,7 @@ impl Connection {
     fn management_link(&self, channel: u16, name: &str) -> Result<LinkId, Error> {
         let links = self.sessions.get(&channel).into_iter().flat_map(|session| session.links());
         let candidates = links.filter_map(|(id, link)| match link {
-            Link::Outgoing(link) if link.subscription.is_none() => Some((link.reply_name.as_deref() == Some(name), id)),
+            Link::Outgoing(link) if let Source::Management(its_name) = &link.source => Some((its_name == name, id)),
             _ => None,
         });
 
@@ -118,9 +118,9 @@ impl Connection {
 
     fn reply_to(&self, address: &str) -> Result<ReplyTo, Error> {
         let address = Address::parse(address)?;
-        let is_its_link = |link: &Link| {
-            matches!(link, Link::Outgoing(link)
-                if link.subscription.is_some() && link.reply_name.is_some() && link.reply_name.as_deref() == address.queue())
+        let is_its_link = |link: &Link| match link {
+            Link::Outgoing(link) if let Source::Dynamic(queue) = &link.source => address.queue() == Some(queue),
+            _ => false,
         };
         let link = self.links().find(|(_, link)| is_its_link(link));
         Ok(link.map_or(ReplyTo::Address(address), |(id, _)| ReplyTo::Link(id)))

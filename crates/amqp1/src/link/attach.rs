@@ -6,7 +6,7 @@ use dwell_amqp::common::{Operation, UnackedDelivery, queue_not_found};
 use dwell_client::Queue;
 
 use super::incoming::{Destination, Incoming};
-use super::outgoing::Outgoing;
+use super::outgoing::{Outgoing, Source};
 use super::subscription::{Departure, Subscription};
 use crate::address::{self, Address, MANAGEMENT};
 use crate::codec::descriptor::{ATTACH, SOURCE, TARGET};
@@ -54,7 +54,7 @@ pub async fn attach(context: &Context, id: LinkId, attach: &Attach<'_>, output: 
 
     let (link, created_queue, message_bytes_max) = if attach.is_receiver {
         let link = open_outgoing(context, attach).await?;
-        let created_queue = link.reply_name.clone().filter(|_| node.is_dynamic);
+        let created_queue = if let Source::Dynamic(queue) = &link.source { Some(queue.clone()) } else { None };
         (Link::Outgoing(Box::new(link)), created_queue, None)
     } else {
         let link = open_incoming(context, id, attach).await?;
@@ -134,20 +134,20 @@ async fn open_outgoing(context: &Context, attach: &Attach<'_>) -> Result<Outgoin
     let priority = priority.ok_or_else(|| Error::invalid("`rabbitmq:priority` must be a 32-bit integer"))?;
 
     let topology = &context.topology;
-    let (queue, reply_name) = match attach.source.address {
+    let (queue, source) = match attach.source.address {
         _ if attach.source.is_dynamic => {
             let name = topology.declare_replies().await?;
-            ((Queue { name: name.clone(), ..Queue::default() }, topology.client().clone()), Some(name))
+            ((Queue { name: name.clone(), ..Queue::default() }, topology.client().clone()), Source::Dynamic(name))
         }
-        Some(MANAGEMENT) => return Ok(Outgoing::new(attach, None, Some(short_name(attach)))),
+        Some(MANAGEMENT) => return Ok(Outgoing::new(attach, Source::Management(short_name(attach)), None)),
         address => {
             let address = Address::parse(address.unwrap_or_default())?;
             let not_a_queue = || Error::invalid("the source of a link must be a queue, such as /queues/QUEUE");
-            (topology.consumable_queue(address.queue().ok_or_else(not_a_queue)?.to_owned()).await?, None)
+            (topology.consumable_queue(address.queue().ok_or_else(not_a_queue)?.to_owned()).await?, Source::Queue)
         }
     };
 
-    Ok(Outgoing::new(attach, Some(Subscription::open(context, queue, attach.name, priority).await?), reply_name))
+    Ok(Outgoing::new(attach, source, Some(Subscription::open(context, queue, attach.name, priority).await?)))
 }
 
 fn short_name(attach: &Attach<'_>) -> String {

@@ -4,11 +4,13 @@ use std::task::{Context as TaskContext, Poll};
 
 use bytes::{Bytes, BytesMut};
 use dwell_amqp::common::DeferredMessage;
-use dwell_client::{Client, Delivery, Error, StoredMessage};
+use dwell_client::{Client, Delivery, StoredMessage};
 use dwell_pools::{Flow, Payload, TransferError, Transferred};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::subscription::consumer_error;
+use crate::error::Error;
 use crate::message::outbound::{self, Envelope, Progress};
 
 /// The typical size of what the gateway adds to a message.
@@ -35,10 +37,11 @@ pub struct Loading {
 }
 
 impl Loading {
-    pub fn start(client: Client, flow: Flow, delivery: &Delivery) -> Loading {
+    /// Starts to load a message, which fails if its encoding exceeds `bytes_max`.
+    pub fn start(client: Client, flow: Flow, delivery: &Delivery, bytes_max: usize) -> Loading {
         let bytes = delivery.message_bytes() + ENVELOPE_BYTES;
         let progress = Envelope::of(delivery).progress;
-        let encoded = Encoded { message: DeferredMessage::new(client, delivery), progress };
+        let encoded = Encoded { message: DeferredMessage::new(client, delivery), progress, bytes_max };
 
         let (sender, chunks) = mpsc::channel(1);
         let mut task = JoinSet::new();
@@ -58,13 +61,14 @@ impl Loading {
 struct Encoded {
     message: DeferredMessage,
     progress: Progress,
+    bytes_max: usize,
 }
 
 impl Payload for Encoded {
     type Error = Error;
 
     async fn load(&mut self) -> Result<Option<Bytes>, Error> {
-        let Some(stored) = self.message.load().await? else { return Ok(None) };
+        let Some(stored) = self.message.load().await.map_err(consumer_error)? else { return Ok(None) };
         let StoredMessage { message, exchange, routing_key, deaths, .. } = stored;
         let message = message.unwrap_or_default();
         let envelope =
@@ -72,6 +76,13 @@ impl Payload for Encoded {
 
         let mut encoded = BytesMut::with_capacity(message.body.len() + message.properties.len() + ENVELOPE_BYTES);
         outbound::write(&mut encoded, &message, &envelope);
+        if encoded.len() > self.bytes_max {
+            return Err(Error::too_large(format!(
+                "a message of {} bytes exceeds the link's max-message-size of {}; raise it",
+                encoded.len(),
+                self.bytes_max
+            )));
+        }
         Ok(Some(encoded.freeze()))
     }
 }

@@ -11,13 +11,13 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::loading::{ENVELOPE_BYTES, Loaded, Loading, Step};
-use super::subscription::{Departure, Subscription, consumer_error};
+use super::subscription::{Confirmation, Departure, Subscription, consumer_error};
 use crate::codec::performative::{Attach, Flow, SENDS_SETTLED};
 use crate::context::Context;
 use crate::error::Error;
 use crate::message::outbound::{self, Envelope};
 use crate::output::Output;
-use crate::window::{LinkFlow, TransferFrame, Window};
+use crate::window::{LinkFlow, TransferFrame, Window, delivery_id};
 
 /// The size of the frames that a link may write before the next link has its turn.
 const TURN_BYTES: usize = 64 * 1024;
@@ -38,8 +38,21 @@ struct Sending {
     tag: Option<u64>,
     /// The bytes that are ready to be sent.
     rest: Bytes,
-    /// The source of further bytes, and the lease. A reply has neither.
-    leased: Option<(Loading, UnackedDelivery)>,
+    /// The source of further bytes. A reply has none.
+    loading: Option<Loading>,
+    /// The lease, until the first frame. From then on the session holds it, because the client may settle it.
+    held: Option<UnackedDelivery>,
+}
+
+/// The origin of a link's messages.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    /// A queue that the client has named.
+    Queue,
+    /// The queue for direct replies with this name, which exists only for the link.
+    Dynamic(String),
+    /// The management node. It answers the requests on the incoming link with this name.
+    Management(String),
 }
 
 /// A request to use up the credit. It takes rounds of two steps: the cluster applies the credit, and then a pause.
@@ -53,8 +66,7 @@ struct Drain {
 
 pub struct Outgoing {
     handle: u32,
-    /// The name of a management link, or of the queue behind a dynamic source.
-    pub reply_name: Option<String>,
+    pub source: Source,
     /// The consumer. A management link has none.
     pub subscription: Option<Subscription>,
     sends_settled: bool,
@@ -67,11 +79,11 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    pub fn new(attach: &Attach<'_>, subscription: Option<Subscription>, reply_name: Option<String>) -> Outgoing {
+    pub fn new(attach: &Attach<'_>, source: Source, subscription: Option<Subscription>) -> Outgoing {
         let limit = usize::try_from(attach.max_message_size).ok().filter(|bytes| *bytes > 0);
         Outgoing {
             handle: attach.handle,
-            reply_name,
+            source,
             subscription,
             sends_settled: attach.snd_settle_mode == SENDS_SETTLED,
             message_bytes_max: limit.unwrap_or(usize::MAX),
@@ -107,7 +119,7 @@ impl Outgoing {
 
     /// Returns the memory of the replies that have not been sent completely.
     pub fn reply_bytes(&self) -> usize {
-        let started = self.sending.iter().filter(|sending| sending.leased.is_none()).map(|sending| &sending.rest);
+        let started = self.sending.iter().filter(|sending| sending.loading.is_none()).map(|sending| &sending.rest);
         self.replies.iter().chain(started).map(|reply| reply.len() + REPLY_OVERHEAD_BYTES).sum()
     }
 
@@ -130,6 +142,7 @@ impl Outgoing {
     /// Fails if the link must be detached.
     pub fn poll(&mut self, task: &mut TaskContext<'_>, wire: &mut Wire<'_>, may_send: bool) -> Result<bool, Error> {
         let mut is_changed = self.subscription.as_mut().is_some_and(|it| it.poll_settlements(task));
+        is_changed |= self.write_confirmations(task, wire);
         let turn_end = wire.output.len() + TURN_BYTES;
         let mut is_idle = false;
         while may_send && !is_idle && wire.output.len() < turn_end && wire.window.frames_left() > 0 {
@@ -142,15 +155,24 @@ impl Outgoing {
     }
 
     /// Returns the link's messages to their queue, and closes its consumer.
-    pub async fn close(self, mut unsettled: Vec<UnackedDelivery>, departure: Departure) {
+    pub async fn close(self, unsettled: Vec<UnackedDelivery>, departure: Departure) {
         let Some(mut subscription) = self.subscription else { return };
-        match self.sending.and_then(|sending| Some((sending.tag, sending.leased?.1))) {
-            // A message that is too large for its client can be the reason that the connection was lost.
-            Some((Some(_), held)) => unsettled.push(held),
-            Some((None, held)) => subscription.settle([held], Settlement::Requeue),
-            None => {}
-        }
+        subscription.settle(self.sending.and_then(|sending| sending.held), Settlement::Requeue);
         subscription.close(unsettled, departure).await;
+    }
+
+    /// Settles the deliveries whose outcome the cluster has applied. Returns whether there were any.
+    fn write_confirmations(&mut self, task: &mut TaskContext<'_>, wire: &mut Wire<'_>) -> bool {
+        let Some(subscription) = &mut self.subscription else { return false };
+        let mut has_written = false;
+        while let Poll::Ready(Some(Confirmation { tags, outcome })) = subscription.poll_confirmation(task) {
+            for run in tags.chunk_by(|tag, next| tag + 1 == *next && delivery_id(*next) != 0) {
+                let ids = (delivery_id(run[0]), delivery_id(run[run.len() - 1]));
+                wire.window.write_disposition(wire.output, false, ids, |it| _ = it.descriptor(outcome).list(|_| {}));
+            }
+            has_written = true;
+        }
+        has_written
     }
 
     /// Takes one step toward sending a message. The session's window must be open.
@@ -159,7 +181,7 @@ impl Outgoing {
             return self.poll_sending(task, wire);
         }
         if let Some(reply) = self.replies.pop_front_if(|_| self.credit > 0) {
-            self.sending = Some(Box::new(Sending { tag: None, rest: reply, leased: None }));
+            self.sending = Some(Box::new(Sending { tag: None, rest: reply, loading: None, held: None }));
             return Poll::Ready(Ok(()));
         }
 
@@ -169,26 +191,22 @@ impl Outgoing {
         let consumer = Some(self.handle.into());
         let hold = |tag, delivery| UnackedDelivery::new(tag, delivery, source, consumer);
 
-        // The client has withdrawn credit while this message was on its way, or cannot take it.
-        let bytes = delivery.message.body.len().max(delivery.omitted_bytes as usize);
-        if self.credit == 0 || bytes > self.message_bytes_max {
+        // The client has withdrawn credit while this message was on its way.
+        if self.credit == 0 {
             subscription.settle([hold(0, delivery)], Settlement::Requeue);
-            return Poll::Ready(if self.credit == 0 { Ok(()) } else { Err(self.too_large(bytes)) });
-        }
-
-        match self.try_to_write(&delivery, wire) {
-            Some(tag) => self.finish(hold(tag, delivery), wire),
-            None => {
-                let loading =
-                    Loading::start(wire.context.account.client.clone(), wire.output.flow().clone(), &delivery);
-                let leased = Some((loading, hold(0, delivery)));
-                self.sending = Some(Box::new(Sending { tag: None, rest: Bytes::new(), leased }));
-            }
+        } else if let Some(tag) = self.try_to_write(&delivery, wire) {
+            wire.unacked.insert(hold(tag, delivery));
+            self.finish(tag, wire);
+        } else {
+            let client = wire.context.account.client.clone();
+            let loading = Some(Loading::start(client, wire.output.flow().clone(), &delivery, self.message_bytes_max));
+            let held = Some(hold(0, delivery));
+            self.sending = Some(Box::new(Sending { tag: None, rest: Bytes::new(), loading, held }));
         }
         Poll::Ready(Ok(()))
     }
 
-    /// Writes a whole delivery and returns its tag, unless that would need to wait.
+    /// Writes a whole delivery and returns its tag, unless that would need to wait or the message is too large.
     fn try_to_write(&mut self, delivery: &Delivery, wire: &mut Wire<'_>) -> Option<u64> {
         let bytes = delivery.message_bytes() + ENVELOPE_BYTES;
         if delivery.omitted_bytes > 0 || !wire.output.try_reserve(bytes) {
@@ -198,7 +216,7 @@ impl Outgoing {
         let mut encoded = BytesMut::with_capacity(bytes);
         outbound::write(&mut encoded, &delivery.message, &Envelope::of(delivery));
         let mut payloads = encoded.chunks(wire.output.payload_bytes_max());
-        if payloads.len() > wire.window.frames_left() {
+        if payloads.len() > wire.window.frames_left() || encoded.len() > self.message_bytes_max {
             return None;
         }
 
@@ -213,15 +231,15 @@ impl Outgoing {
     fn poll_sending(&mut self, task: &mut TaskContext<'_>, wire: &mut Wire<'_>) -> Poll<Result<(), Error>> {
         let Some(mut sending) = self.sending.take() else { return Poll::Pending };
         if sending.tag.is_none() && self.credit == 0 {
-            match sending.leased {
-                Some((_, held)) => self.settle(held, Settlement::Requeue),
+            match sending.held {
+                Some(held) => self.settle([held], Settlement::Requeue),
                 None => self.replies.push_front(sending.rest),
             }
             return Poll::Ready(Ok(()));
         }
 
         if sending.rest.is_empty()
-            && let Some((loading, _)) = &mut sending.leased
+            && let Some(loading) = &mut sending.loading
         {
             match loading.poll_next(task) {
                 Poll::Ready(Step::Chunk(chunk)) => sending.rest = chunk,
@@ -234,8 +252,11 @@ impl Outgoing {
         }
 
         let tag = *sending.tag.get_or_insert_with(|| self.start(wire));
+        if let Some(held) = sending.held.take() {
+            wire.unacked.insert(UnackedDelivery { tag, ..held });
+        }
         let length = sending.rest.len().min(wire.output.payload_bytes_max());
-        let more = length < sending.rest.len() || sending.leased.is_some();
+        let more = length < sending.rest.len() || sending.loading.is_some();
         wire.window.write_transfer(wire.output, self.frame(tag, more), &sending.rest[..length]);
         wire.output.retain(sending.rest.clone());
 
@@ -250,19 +271,19 @@ impl Outgoing {
 
     /// Writes the last frame of a message that was loaded, or aborts its delivery.
     fn end_sending(&mut self, sending: Sending, loaded: Loaded, wire: &mut Wire<'_>) -> Result<(), Error> {
-        let Some((_, held)) = sending.leased else { return Ok(()) };
-        let is_complete = matches!(loaded, Ok(Transferred::All));
+        self.settle(sending.held, Settlement::Requeue);
         if let Some(tag) = sending.tag {
-            let frame = TransferFrame { aborted: !is_complete, ..self.frame(tag, false) };
-            wire.window.write_transfer(wire.output, frame, &[]);
+            let aborted = !matches!(loaded, Ok(Transferred::All));
+            wire.window.write_transfer(wire.output, TransferFrame { aborted, ..self.frame(tag, false) }, &[]);
+            if aborted {
+                self.settle(wire.unacked.take_where(tag..=tag, |_| true), Settlement::Requeue);
+            } else {
+                self.finish(tag, wire);
+            }
         }
 
-        match sending.tag.filter(|_| is_complete) {
-            Some(tag) => self.finish(UnackedDelivery { tag, ..held }, wire),
-            None => self.settle(held, Settlement::Requeue),
-        }
         match loaded {
-            Err(TransferError::Load(error)) => Err(consumer_error(error)),
+            Err(TransferError::Load(error)) => Err(error),
             _ => Ok(()),
         }
     }
@@ -280,15 +301,17 @@ impl Outgoing {
         TransferFrame { handle: self.handle, tag, settled: self.sends_settled, more, aborted: false }
     }
 
-    /// Waits for the client's outcome of a delivery that has been written, unless it was sent settled.
-    fn finish(&mut self, held: UnackedDelivery, wire: &mut Wire<'_>) {
+    /// Counts a delivery that has been written completely, and acknowledges it if it was sent settled.
+    fn finish(&mut self, tag: u64, wire: &mut Wire<'_>) {
         wire.context.peer.shared.metrics.delivered.inc();
-        if self.sends_settled { self.settle(held, Settlement::Ack) } else { wire.unacked.insert(held) }
+        if self.sends_settled {
+            self.settle(wire.unacked.take_where(tag..=tag, |_| true), Settlement::Ack);
+        }
     }
 
-    fn settle(&mut self, held: UnackedDelivery, settlement: Settlement) {
+    fn settle(&mut self, deliveries: impl IntoIterator<Item = UnackedDelivery>, settlement: Settlement) {
         if let Some(subscription) = &mut self.subscription {
-            subscription.settle([held], settlement);
+            subscription.settle(deliveries, settlement);
         }
     }
 
@@ -318,12 +341,5 @@ impl Outgoing {
         wire.window.write_flow(wire.output, Some(self.state()));
         self.drain = None;
         Poll::Ready(Ok(()))
-    }
-
-    fn too_large(&self, bytes: usize) -> Error {
-        Error::too_large(format!(
-            "a message of {bytes} bytes exceeds the link's max-message-size of {}; raise it",
-            self.message_bytes_max
-        ))
     }
 }

@@ -15,14 +15,17 @@ use dwell_amqp::common::{
     consumer_options, queue_error,
 };
 use dwell_client::{Client, Consumer, Delivery, Error as ClientError, Queue};
-use futures::StreamExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
 
+use crate::codec::descriptor;
 use crate::codec::performative::State;
 use crate::context::Context;
 use crate::error::Error;
-use crate::message::inbound::retry_delay;
+use crate::message::inbound::{RETRY_DELAY_MAX, retry_delay};
 
 /// The time for which a release waits for a `detach`. A client sends the two together.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
@@ -38,6 +41,25 @@ pub enum Departure {
     Abrupt { unsettled: usize },
 }
 
+/// The evidence for a consumer that is closing. JMS stops its link and releases what it has prefetched, but does not
+/// detach until the application has acknowledged the rest. A consumer that polls with drains starts in the same way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Closing {
+    Possible,
+    /// Releases have been excused from using an attempt.
+    Assumed,
+    /// The link has asked for messages again after that, so its releases are failures.
+    Disproved,
+}
+
+/// The outcome with which the gateway settles deliveries for a receiver that settles second.
+#[derive(Debug)]
+pub struct Confirmation {
+    pub tags: Vec<u64>,
+    /// The descriptor of the outcome.
+    pub outcome: u64,
+}
+
 #[derive(Debug)]
 pub struct Subscription {
     consumer: Consumer,
@@ -46,10 +68,12 @@ pub struct Subscription {
     settlements: Settlements,
     /// Whether the client has withdrawn the link's credit, as it does before it detaches.
     is_stopped: bool,
+    closing: Closing,
     /// The released messages that may never have reached a handler. Clients release their prefetched messages when they
     /// close a consumer, and only the `detach` that follows tells those from failures.
     released: Vec<UnackedDelivery>,
     grace_period: Option<Pin<Box<Sleep>>>,
+    confirmations: FuturesUnordered<BoxFuture<'static, Confirmation>>,
 }
 
 impl Subscription {
@@ -74,8 +98,10 @@ impl Subscription {
             window,
             settlements: Settlements::default(),
             is_stopped: false,
+            closing: Closing::Possible,
             released: Vec::new(),
             grace_period: None,
+            confirmations: FuturesUnordered::new(),
         })
     }
 
@@ -116,46 +142,70 @@ impl Subscription {
 
         let has_expired = self.grace_period.as_mut().is_some_and(|period| period.as_mut().poll(task).is_ready());
         if has_expired {
-            // JMS does not detach until the messages that it has handed to the application are acknowledged.
-            let is_closing = self.is_stopped && self.window.unacked() as usize > self.released.len();
-            self.settle_released(if is_closing { Settlement::Interrupt } else { RELEASED });
+            let holds_others = self.window.unacked() as usize > self.released.len();
+            if self.is_stopped && holds_others && self.closing != Closing::Disproved {
+                self.closing = Closing::Assumed;
+                self.settle_released(Settlement::Interrupt);
+            } else {
+                self.settle_released(RELEASED);
+            }
         }
         has_expired
+    }
+
+    /// Returns the next answer to a receiver that settles second. It follows [`Self::poll_settlements`].
+    pub fn poll_confirmation(&mut self, task: &mut TaskContext<'_>) -> Poll<Option<Confirmation>> {
+        self.confirmations.poll_next_unpin(task)
     }
 
     /// Records that the client has withdrawn its credit or has asked for a drain, or else has granted some.
     pub fn set_stopped(&mut self, is_stopped: bool, has_credit: bool) {
         if self.is_stopped && has_credit {
             self.settle_released(RELEASED);
+            if self.closing == Closing::Assumed {
+                self.closing = Closing::Disproved;
+            }
         }
         self.is_stopped = is_stopped;
     }
 
-    /// Applies the client's outcome to deliveries. One that is settled without an outcome is released.
+    /// Applies the client's outcome to deliveries. One that is settled without an outcome is released. Unless
+    /// `is_settled`, a [`Confirmation`] follows.
     ///
     /// # Errors
     ///
-    /// Fails if the outcome has an invalid delivery time. The deliveries are then retried like failed ones.
-    pub fn conclude(&mut self, deliveries: Vec<UnackedDelivery>, state: State<'_>) -> Result<(), Error> {
-        match state {
-            State::Accepted => self.settle(deliveries, Settlement::Ack),
-            State::Rejected | State::Modified { undeliverable_here: true, .. } => {
-                self.settle(deliveries, Settlement::Reject);
-            }
-            State::Released | State::Undecided | State::Transactional => self.release(deliveries),
+    /// Fails if the outcome has a delay that cannot be used. An outcome cannot be refused, a retry would be early, and a
+    /// rejection could discard the messages, so they get the longest delay.
+    pub fn conclude(
+        &mut self,
+        deliveries: Vec<UnackedDelivery>,
+        state: State<'_>,
+        is_settled: bool,
+    ) -> Result<(), Error> {
+        let (settlement, delay) = match state {
+            State::Accepted => (Settlement::Ack, None),
+            State::Rejected | State::Modified { undeliverable_here: true, .. } => (Settlement::Reject, None),
+            State::Released | State::Undecided | State::Transactional => (RELEASED, None),
             State::Modified { delivery_failed, message_annotations, .. } => match retry_delay(message_annotations) {
-                Ok(Some(delay)) => {
-                    deliveries.iter().for_each(|_| self.window.settled());
-                    let settlement = if delivery_failed { FAILED } else { Settlement::Requeue };
-                    self.settlements.settle_with_delay(deliveries, settlement, delay);
-                }
-                Ok(None) if delivery_failed => self.settle(deliveries, FAILED),
-                Ok(None) => self.release(deliveries),
-                Err(error) => {
-                    self.settle(deliveries, FAILED);
-                    return Err(error);
-                }
+                Ok(delay) if delivery_failed => (FAILED, delay),
+                Ok(Some(delay)) => (Settlement::Requeue, Some(delay)),
+                Ok(None) => (RELEASED, None),
+                Err(error) => return Err(self.park(deliveries, error)),
             },
+        };
+
+        let tags: Option<Vec<u64>> = (!is_settled).then(|| deliveries.iter().map(|held| held.tag).collect());
+        let mut is_committed = None;
+        if settlement == RELEASED {
+            self.release(deliveries);
+        } else if is_settled && delay.is_none() {
+            self.settle(deliveries, settlement);
+        } else {
+            is_committed = Some(self.settle_and_confirm(deliveries, settlement, delay));
+        }
+
+        if let Some(tags) = tags {
+            self.confirmations.push(confirm(tags, settlement, is_committed).boxed());
         }
         Ok(())
     }
@@ -181,6 +231,23 @@ impl Subscription {
         self.settlements.finish().await;
     }
 
+    fn settle_and_confirm(
+        &mut self,
+        deliveries: Vec<UnackedDelivery>,
+        settlement: Settlement,
+        delay: Option<Duration>,
+    ) -> oneshot::Receiver<bool> {
+        deliveries.iter().for_each(|_| self.window.settled());
+        self.settlements.settle_and_confirm(deliveries, settlement, delay)
+    }
+
+    /// Makes messages wait for an operator, and returns the error that tells the client so.
+    fn park(&mut self, deliveries: Vec<UnackedDelivery>, mut error: Error) -> Error {
+        drop(self.settle_and_confirm(deliveries, Settlement::Requeue, Some(RETRY_DELAY_MAX)));
+        error.failure.reason.insert_str(0, "the message is now due in ten years, so reschedule it: ");
+        error
+    }
+
     fn release(&mut self, deliveries: Vec<UnackedDelivery>) {
         let is_doubtful = |held: &UnackedDelivery| self.is_stopped || held.source.is_last_attempt(&held.delivery);
         let (doubtful, failed): (Vec<_>, Vec<_>) = deliveries.into_iter().partition(is_doubtful);
@@ -197,6 +264,22 @@ impl Subscription {
         let released = std::mem::take(&mut self.released);
         self.settle(released, settlement);
     }
+}
+
+/// Waits for a settlement. A message whose settlement has failed may be delivered again, as if it had been released.
+async fn confirm(
+    tags: Vec<u64>,
+    settlement: Settlement,
+    is_committed: Option<oneshot::Receiver<bool>>,
+) -> Confirmation {
+    let is_committed = OptionFuture::from(is_committed).await == Some(Ok(true));
+    let outcome = match settlement {
+        _ if !is_committed => descriptor::RELEASED,
+        Settlement::Ack => descriptor::ACCEPTED,
+        Settlement::Reject => descriptor::REJECTED,
+        _ => descriptor::MODIFIED,
+    };
+    Confirmation { tags, outcome }
 }
 
 /// Converts the error that has ended a consumer.

@@ -63,6 +63,9 @@ pub fn reply_id<'a>(sections: &Sections<'a>) -> Result<&'a [u8], Error> {
     Ok(sections.properties.reply_id)
 }
 
+/// The longest time that an outcome can make a message wait: ten years.
+pub const RETRY_DELAY_MAX: Duration = Duration::from_millis(DURATION_MS_MAX.cast_unsigned());
+
 /// Returns the delay that the annotations of the outcome `modified` ask for.
 pub fn retry_delay(annotations: Items<'_>) -> Result<Option<Duration>, Error> {
     let headers = headers::of_outcome(annotations)?;
@@ -75,7 +78,7 @@ pub fn retry_delay(annotations: Items<'_>) -> Result<Option<Duration>, Error> {
         Some(Delay::Until(at_ms)) => at_ms - now_ms(),
         None => return Ok(None),
     };
-    Ok(Some(Duration::from_millis(delay_ms.clamp(0, DURATION_MS_MAX).cast_unsigned())))
+    Ok(Some(Duration::from_millis(delay_ms.max(0).cast_unsigned()).min(RETRY_DELAY_MAX)))
 }
 
 /// Returns the destination of a message that was sent on a link without a target.

@@ -1,8 +1,9 @@
 //! Credit, drains and outcomes.
 
 use dwell_amqp1::codec::descriptor::*;
+use dwell_amqp1::codec::encoder::Encoder;
 use dwell_amqp1::codec::value::Value;
-use dwell_client::{PublishMessage, QueueSettings};
+use dwell_client::{PublishMessage, QueueSettings, Target};
 use dwell_test_support::environment::{now_ms, until};
 
 use crate::fixture::{Fixture, QUEUE};
@@ -119,6 +120,84 @@ async fn a_link_that_detaches_uses_no_attempt_of_what_it_has_not_settled() {
     assert_eq!(received.delivery_count(), FIRST);
     client.settle(received.id, RELEASED, |_| {}).await;
     fixture.until_counts((0, 0, 0)).await;
+}
+
+#[tokio::test]
+async fn a_consumer_that_polls_with_drains_uses_attempts() {
+    let fixture = Fixture::start(QueueSettings::default().attempts_max(2)).await;
+    fixture.fill(1).await;
+    let (mut client, link) = fixture.consumer(0).await;
+    assert_eq!(client.drain(link, 1).await.len(), 1);
+
+    // The first release cannot be told from that of a closing consumer.
+    fixture.fill(1).await;
+    for ready in [1, 1, 0] {
+        let poison = client.drain(link, 1).await.remove(0);
+        client.settle(poison.id, RELEASED, |_| {}).await;
+        fixture.until_counts((ready, 0, 1)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_message_whose_retry_delay_is_unusable_waits_until_it_is_rescheduled() {
+    let fixture = Fixture::start(QueueSettings::default()).await;
+    for (scheduled, name) in [(1, "x-opt-delivery-time"), (2, "x-dwell-calendar")] {
+        fixture.fill(1).await;
+        let (mut client, _) = fixture.consumer(1).await;
+        let received = client.receive().await;
+        let modified = |fields: &mut Encoder<'_>| {
+            fields.boolean(true).boolean(false).map(|map| _ = map.symbol(name).string("tomorrow"));
+        };
+        client.settle(received.id, MODIFIED, modified).await;
+
+        let (_, description) = client.expect(DETACH).await.outcome(2).unwrap_err();
+        assert!(description.contains(name) && description.contains("reschedule"), "{description}");
+        let counts = fixture.counts().await;
+        assert_eq!((counts.ready, counts.scheduled), (0, scheduled));
+    }
+}
+
+#[tokio::test]
+async fn a_receiver_that_settles_second_learns_whether_its_outcome_was_applied() {
+    let fixture = Fixture::start(QueueSettings::default()).await;
+    let messages = ["a", "b"].map(|id| PublishMessage::new(QUEUE, "").message_id(id));
+    fixture.client.publish(messages.to_vec()).await.unwrap();
+    let (mut client, _) = fixture.consumer(2).await;
+    let first = client.receive().await;
+    let second = client.receive().await;
+
+    assert_eq!(client.settle_second(first.id, ACCEPTED).await, Ok(()));
+    assert_eq!(fixture.counts().await.leased, 1);
+
+    fixture.client.recall(Target::message_id(QUEUE, "b").revoke()).await.unwrap();
+    assert_eq!(client.settle_second(second.id, ACCEPTED).await.unwrap_err().0, "released");
+}
+
+#[tokio::test]
+async fn an_outcome_may_precede_the_last_frame_of_its_delivery() {
+    let fixture = Fixture::start(QueueSettings::default()).await;
+    fixture.client.publish_one(PublishMessage::new(QUEUE, vec![7; 100_000])).await.unwrap();
+    let (mut client, link) = fixture.consumer(0).await;
+    client.incoming_window = 1;
+    client.grant(link, 1).await;
+
+    let id = client.expect(TRANSFER).await.number(1);
+    client.settle(id, REJECTED, |_| {}).await;
+    fixture.until_counts((0, 0, 0)).await;
+}
+
+#[tokio::test]
+async fn the_size_limit_of_a_link_applies_to_the_whole_message() {
+    let fixture = Fixture::start(QueueSettings::default()).await;
+    fixture.client.publish_one(PublishMessage::new(QUEUE, "small").header("note", "n".repeat(2000))).await.unwrap();
+    let mut client = fixture.connect().await;
+    client.message_bytes_max = 1000;
+    let link = client.receiver(QUEUE).await;
+    client.grant(link, 1).await;
+
+    assert_eq!(client.expect(DETACH).await.outcome(2).unwrap_err().0, "amqp:link:message-size-exceeded");
+    assert_eq!(client.buffered_transfers(), 0);
+    assert_eq!(fixture.consumer(1).await.0.receive().await.delivery_count(), FIRST);
 }
 
 #[tokio::test]

@@ -37,6 +37,8 @@ pub struct RawClient {
     next_delivery_id: u32,
     frames_received: u32,
     pub incoming_window: u32,
+    /// The `max-message-size` of the links that are attached from now on.
+    pub message_bytes_max: u64,
     delivery_counts: HashMap<u32, u32>,
 }
 
@@ -118,6 +120,7 @@ impl RawClient {
             next_delivery_id: 0,
             frames_received: 0,
             incoming_window: 1_000_000,
+            message_bytes_max: 0,
             delivery_counts: HashMap::new(),
         };
 
@@ -161,13 +164,15 @@ impl RawClient {
     ) -> Result<(u32, Frame), (String, String)> {
         let handle = self.next_handle;
         self.next_handle += 1;
+        let message_bytes_max = self.message_bytes_max;
         let attach = |fields: &mut Encoder<'_>| {
             fields.string("link").uint(handle).boolean(is_receiver).ubyte(is_settled.into()).null();
             if is_receiver {
-                fields.encoded(1, node)
+                fields.encoded(1, node).null()
             } else {
                 fields.null().encoded(1, node)
             };
+            fields.null().null().null().ulong(message_bytes_max);
         };
         self.send(ATTACH, attach).await;
 
@@ -265,6 +270,18 @@ impl RawClient {
             _ = it.boolean(true).uint(id).null().boolean(true).descriptor(descriptor).list(fields)
         })
         .await;
+    }
+
+    /// Sends an outcome as a receiver that settles second, and returns the outcome that the gateway settles with.
+    pub async fn settle_second(&mut self, id: u32, descriptor: u64) -> Outcome {
+        self.send(DISPOSITION, |it| {
+            _ = it.boolean(true).uint(id).null().boolean(false).descriptor(descriptor).list(|_| {})
+        })
+        .await;
+
+        let answer = self.expect(DISPOSITION).await;
+        assert_eq!((answer.number(1), answer.field(3)), (id, Value::Bool(true)));
+        answer.outcome(4)
     }
 
     pub async fn detach(&mut self, handle: u32) {
