@@ -47,7 +47,7 @@ pub struct NamespaceArguments {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Compare throughput under a CPU quota: ten namespaces on five nodes versus one namespace on three nodes
+    /// Compare throughput under a CPU quota: nine namespaces on nine nodes versus one namespace on three nodes
     Scale,
     /// Compare throughput under a CPU quota with leaders spread across three nodes versus all on one node
     Spread,
@@ -76,7 +76,7 @@ async fn measure(part: Part, arguments: &NamespaceArguments, dwell: &Path) -> an
     let NamespaceArguments { rounds, seconds, cores, rate, idle, led, pending, .. } = *arguments;
     match part {
         Part::Scale => {
-            let cases = [("1 namespace, 3 nodes", (1, 3)), ("10 namespaces, 5 nodes", (10, 5))];
+            let cases = [("1 namespace, 3 nodes", (1, 3)), ("9 namespaces, 9 nodes", (9, 9))];
             let measure = async |(namespaces, nodes)| throughput::scale(dwell, namespaces, nodes, cores, seconds).await;
             compare(&format!("scale: nodes of {cores} cores"), &cases, rounds, measure).await
         }

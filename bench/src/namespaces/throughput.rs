@@ -30,7 +30,7 @@ struct Flow {
     fsyncs_per_second: f64,
 }
 
-/// Measures the throughput of ten queues on CPU-limited nodes.
+/// Measures the throughput of nine queues on CPU-limited nodes.
 pub async fn scale(
     dwell: &Path,
     namespaces: u32,
@@ -40,7 +40,7 @@ pub async fn scale(
 ) -> anyhow::Result<Measurements> {
     let mut fixture = Fixture::start(dwell, nodes, Leaders::Balanced).await?;
     fixture.create(namespaces).await?;
-    limited(fixture, 10, cores, seconds).await
+    limited(fixture, 9, cores, seconds).await
 }
 
 /// Measures the throughput of nine namespaces on three CPU-limited nodes. `leading` is the number of nodes that host
