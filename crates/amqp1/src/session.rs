@@ -26,7 +26,7 @@ pub type Failed = (LinkId, Error);
 /// The use of a handle.
 struct Slot {
     id: LinkId,
-    /// The link, or `None` if the gateway has detached it and the client has not answered yet.
+    /// The link, or `None` if the gateway has closed it and the client has not answered yet.
     link: Option<Link>,
 }
 
@@ -79,7 +79,13 @@ impl Session {
     ///
     /// Fails if the handle is not in use.
     pub fn link_with_handle(&mut self, handle: u32) -> Result<Option<&mut Link>, Error> {
-        Ok(self.slots.get_mut(&handle).ok_or_else(|| unattached(handle))?.link.as_mut())
+        Ok(self
+            .slots
+            .get_mut(&handle)
+            .ok_or_else(|| unattached(handle))?
+            .link
+            .as_mut()
+            .filter(|link| !link.is_detaching()))
     }
 
     pub fn on_flow(&mut self, flow: &Flow, output: &mut Output) -> Result<(), Error> {
@@ -198,8 +204,7 @@ impl Session {
 
     /// Returns true if [`Self::check_timeouts`] may find one in the future.
     pub fn has_timeouts(&self) -> bool {
-        let is_receiving = |(_, link): (_, &Link)| matches!(link, Link::Incoming(link) if link.deadline().is_some());
-        self.unacked.has_deadlines() || self.links().any(is_receiving)
+        self.unacked.has_deadlines() || self.links().any(|(_, link)| link.deadline().is_some())
     }
 
     /// Restarts the timeouts for incomplete messages, after the gateway has not been reading.
@@ -211,7 +216,7 @@ impl Session {
         }
     }
 
-    /// Finds the links whose client has taken too long to settle a delivery, or to finish sending one.
+    /// Finds the links whose client has taken too long to settle a delivery, to finish sending one, or to detach.
     pub fn check_timeouts(&self, failed: &mut Vec<Failed>) {
         if let Some(held) = self.unacked.overdue()
             && let Some(slot) = held.consumer.and_then(|handle| self.slots.get(&(handle as u32)))
@@ -221,11 +226,12 @@ impl Session {
             failed.push((slot.id, Error::new(Code::PreconditionFailed, reason)));
         }
 
-        for (id, link) in self.links() {
-            if matches!(link, Link::Incoming(link) if link.deadline().is_some_and(|at| at <= Instant::now())) {
-                let reason = format!("timed out after {BODY_TIMEOUT:?} waiting for the rest of a message");
-                failed.push((id, Error::new(Code::ResourceError, reason)));
-            }
+        for (id, link) in self.links().filter(|(_, link)| is_past(link.deadline())) {
+            let reason = match link {
+                Link::Incoming(_) => format!("timed out after {BODY_TIMEOUT:?} waiting for the rest of a message"),
+                Link::Outgoing(_) => "timed out waiting for the answer to a detach".to_owned(),
+            };
+            failed.push((id, Error::new(Code::ResourceError, reason)));
         }
     }
 
@@ -237,19 +243,43 @@ impl Session {
         output: &mut Output,
     ) -> Result<(), Error> {
         let slot = self.slots.remove(&handle).ok_or_else(|| unattached(handle))?;
-        if let Some(link) = slot.link {
-            self.close_link(handle, link, context, Departure::Orderly).await;
+        let Some(mut link) = slot.link else { return Ok(()) };
+        if let Link::Outgoing(link) = &mut link
+            && let Some(subscription) = &mut link.subscription
+        {
+            for confirmation in subscription.last_confirmations().await {
+                confirmation.write(&self.window, output);
+            }
+        }
+
+        let is_answer = link.is_detaching();
+        self.close_link(handle, link, context, Departure::Orderly).await;
+        if !is_answer {
             output.write(self.window.channel, DETACH, |fields| _ = fields.uint(handle).boolean(closed));
         }
         Ok(())
     }
 
-    /// Closes a link that has failed. Returns false if it was detached already.
-    pub async fn close_failed(&mut self, id: LinkId, context: &Context, unsettled: usize) -> bool {
-        let slot = self.slots.get_mut(&id.handle).filter(|slot| slot.id == id);
-        let Some(link) = slot.and_then(|slot| slot.link.take()) else { return false };
-        self.close_link(id.handle, link, context, Departure::Abrupt { unsettled }).await;
-        true
+    /// Ends a link that has failed. Returns false if it was detached already.
+    ///
+    /// Its messages use an attempt only if one of them has timed out, because no other failure is theirs.
+    pub async fn end_failed(&mut self, id: LinkId, context: &Context, unsettled: usize) -> bool {
+        let Some(slot) = self.slots.get_mut(&id.handle).filter(|slot| slot.id == id) else { return false };
+        let Some(mut link) = slot.link.take() else { return false };
+        let was_attached = !link.is_detaching();
+        let is_overdue = self.unacked.overdue().is_some_and(|held| held.consumer == Some(id.handle.into()));
+
+        if is_overdue {
+            self.close_link(id.handle, link, context, Departure::Abrupt { unsettled }).await;
+        } else if let Link::Outgoing(outgoing) = &mut link
+            && !is_past(outgoing.detach_deadline())
+        {
+            outgoing.start_detaching();
+            slot.link = Some(link);
+        } else {
+            self.close_link(id.handle, link, context, Departure::Orderly).await;
+        }
+        was_attached
     }
 
     /// Closes all links.
@@ -265,6 +295,10 @@ impl Session {
         let unsettled = self.unacked.take_where(.., |held| held.consumer == Some(handle.into()));
         link.close(context, unsettled, departure).await;
     }
+}
+
+fn is_past(deadline: Option<Instant>) -> bool {
+    deadline.is_some_and(|at| at <= Instant::now())
 }
 
 fn unattached(handle: u32) -> Error {

@@ -41,7 +41,13 @@ impl Connection {
         match performative {
             Performative::Transfer(transfer) => self.on_transfer(*channel, &transfer).await?,
             Performative::Flow(flow) => session.on_flow(&flow, &mut self.output)?,
-            Performative::Disposition(disposition) => session.on_disposition(&disposition, &mut self.failed)?,
+            Performative::Disposition(disposition) => {
+                session.on_disposition(&disposition, &mut self.failed)?;
+                // The next frame may end the link, and the client would never learn that its outcome was refused.
+                if !self.failed.is_empty() {
+                    Box::pin(self.detach_failed()).await?;
+                }
+            }
             Performative::Attach(attach) => Box::pin(self.on_attach(*channel, &attach)).await?,
             Performative::Detach(Detach { handle, closed }) => {
                 self.bodies.retain(|link| (link.channel, link.handle) != (*channel, handle));

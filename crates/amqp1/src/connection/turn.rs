@@ -92,7 +92,7 @@ impl Connection {
         Ok(())
     }
 
-    async fn detach_failed(&mut self) -> Result<(), End> {
+    pub(super) async fn detach_failed(&mut self) -> Result<(), End> {
         let unsettled = self.unsettled();
         for (id, error) in std::mem::take(&mut self.failed) {
             if error.ends_connection() {
@@ -101,7 +101,7 @@ impl Connection {
 
             let Some(session) = self.sessions.get_mut(&id.channel) else { continue };
             session.flush(&mut self.output);
-            if session.close_failed(id, &self.context, unsettled).await {
+            if session.end_failed(id, &self.context, unsettled).await {
                 self.bodies.retain(|link| link != id);
                 self.write_detach(id, error);
             }

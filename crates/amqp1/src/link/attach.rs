@@ -4,6 +4,7 @@ use dwell_amqp::QueueFlags;
 use dwell_amqp::codec::Table;
 use dwell_amqp::common::{Operation, UnackedDelivery, queue_not_found};
 use dwell_client::Queue;
+use tokio::time::Instant;
 
 use super::incoming::{Destination, Incoming};
 use super::outgoing::{Outgoing, Source};
@@ -30,6 +31,19 @@ pub enum Link {
 }
 
 impl Link {
+    /// Returns whether the gateway has detached the link, and is waiting for the client's answer.
+    pub fn is_detaching(&self) -> bool {
+        matches!(self, Link::Outgoing(link) if link.detach_deadline().is_some())
+    }
+
+    /// Returns the time by which the client must send the rest of a message, or answer a `detach`.
+    pub fn deadline(&self) -> Option<Instant> {
+        match self {
+            Link::Incoming(link) => link.deadline(),
+            Link::Outgoing(link) => link.detach_deadline(),
+        }
+    }
+
     /// Returns the link's `unsettled` messages to their queue, and deletes a queue that exists only for the link.
     pub async fn close(self, context: &Context, unsettled: Vec<UnackedDelivery>, departure: Departure) {
         match self {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::task::{Context as TaskContext, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use dwell_amqp::common::{Settlement, Unacked, UnackedDelivery};
@@ -9,20 +10,23 @@ use dwell_client::{Delivery, Error as ClientError};
 use dwell_pools::{TransferError, Transferred};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::loading::{ENVELOPE_BYTES, Loaded, Loading, Step};
-use super::subscription::{Confirmation, Departure, Subscription, consumer_error};
+use super::subscription::{Departure, Subscription, consumer_error};
 use crate::codec::performative::{Attach, Flow, SENDS_SETTLED};
 use crate::context::Context;
 use crate::error::Error;
 use crate::message::outbound::{self, Envelope};
 use crate::output::Output;
-use crate::window::{LinkFlow, TransferFrame, Window, delivery_id};
+use crate::window::{LinkFlow, TransferFrame, Window};
 
 /// The size of the frames that a link may write before the next link has its turn.
 const TURN_BYTES: usize = 64 * 1024;
 /// An upper bound on the memory of a waiting reply, beyond its bytes.
 const REPLY_OVERHEAD_BYTES: usize = 128;
+/// The time for which a link that the gateway has detached keeps its messages, unless the client answers sooner.
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of a session and its connection that a link writes to.
 pub struct Wire<'a> {
@@ -76,6 +80,8 @@ pub struct Outgoing {
     drain: Option<Drain>,
     replies: VecDeque<Bytes>,
     sending: Option<Box<Sending>>,
+    /// The time by which the client must answer, if the gateway has detached the link.
+    detach_deadline: Option<Instant>,
 }
 
 impl Outgoing {
@@ -92,6 +98,7 @@ impl Outgoing {
             drain: None,
             replies: VecDeque::new(),
             sending: None,
+            detach_deadline: None,
         }
     }
 
@@ -110,6 +117,21 @@ impl Outgoing {
         if let Some(subscription) = &mut self.subscription {
             subscription.set_stopped(flow.drain || granted == 0, self.credit > 0);
         }
+    }
+
+    /// Stops sending, because the gateway detaches the link. It stays open for the outcomes that are on their way, since
+    /// a message would return early if its retry delay were dropped.
+    pub fn start_detaching(&mut self) {
+        self.credit = 0;
+        self.drain = None;
+        let unsent = self.sending.take().and_then(|sending| sending.held);
+        self.settle(unsent, Settlement::Requeue);
+        self.detach_deadline.get_or_insert_with(|| Instant::now() + DETACH_TIMEOUT);
+    }
+
+    /// Returns the time at which the link must be closed, after [`Self::start_detaching`].
+    pub fn detach_deadline(&self) -> Option<Instant> {
+        self.detach_deadline
     }
 
     /// Queues a message from the gateway itself.
@@ -143,6 +165,10 @@ impl Outgoing {
     pub fn poll(&mut self, task: &mut TaskContext<'_>, wire: &mut Wire<'_>, may_send: bool) -> Result<bool, Error> {
         let mut is_changed = self.subscription.as_mut().is_some_and(|it| it.poll_settlements(task));
         is_changed |= self.write_confirmations(task, wire);
+        if self.detach_deadline.is_some() {
+            return Ok(is_changed);
+        }
+
         let turn_end = wire.output.len() + TURN_BYTES;
         let mut is_idle = false;
         while may_send && !is_idle && wire.output.len() < turn_end && wire.window.frames_left() > 0 {
@@ -165,11 +191,8 @@ impl Outgoing {
     fn write_confirmations(&mut self, task: &mut TaskContext<'_>, wire: &mut Wire<'_>) -> bool {
         let Some(subscription) = &mut self.subscription else { return false };
         let mut has_written = false;
-        while let Poll::Ready(Some(Confirmation { tags, outcome })) = subscription.poll_confirmation(task) {
-            for run in tags.chunk_by(|tag, next| tag + 1 == *next && delivery_id(*next) != 0) {
-                let ids = (delivery_id(run[0]), delivery_id(run[run.len() - 1]));
-                wire.window.write_disposition(wire.output, false, ids, |it| _ = it.descriptor(outcome).list(|_| {}));
-            }
+        while let Poll::Ready(Some(confirmation)) = subscription.poll_confirmation(task) {
+            confirmation.write(wire.window, wire.output);
             has_written = true;
         }
         has_written

@@ -15,7 +15,7 @@ use dwell_amqp::common::{
     consumer_options, queue_error,
 };
 use dwell_client::{Client, Consumer, Delivery, Error as ClientError, Queue};
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, ready};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::oneshot;
@@ -26,6 +26,8 @@ use crate::codec::performative::State;
 use crate::context::Context;
 use crate::error::Error;
 use crate::message::inbound::{RETRY_DELAY_MAX, retry_delay};
+use crate::output::Output;
+use crate::window::{Window, delivery_id};
 
 /// The time for which a release waits for a `detach`. A client sends the two together.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
@@ -52,10 +54,10 @@ enum Closing {
     Disproved,
 }
 
-/// The outcome with which the gateway settles deliveries for a receiver that settles second.
+/// The outcome with which the gateway settles a delivery for a receiver that settles second.
 #[derive(Debug)]
 pub struct Confirmation {
-    pub tags: Vec<u64>,
+    pub tag: u64,
     /// The descriptor of the outcome.
     pub outcome: u64,
 }
@@ -74,6 +76,13 @@ pub struct Subscription {
     released: Vec<UnackedDelivery>,
     grace_period: Option<Pin<Box<Sleep>>>,
     confirmations: FuturesUnordered<BoxFuture<'static, Confirmation>>,
+}
+
+impl Confirmation {
+    pub fn write(self, window: &Window, output: &mut Output) {
+        let id = delivery_id(self.tag);
+        window.write_disposition(output, false, (id, id), |state| _ = state.descriptor(self.outcome).list(|_| {}));
+    }
 }
 
 impl Subscription {
@@ -158,6 +167,15 @@ impl Subscription {
         self.confirmations.poll_next_unpin(task)
     }
 
+    /// Stops the deliveries, and waits for all answers that a receiver that settles second is owed.
+    pub async fn last_confirmations(&mut self) -> Vec<Confirmation> {
+        if !self.confirmations.is_empty() {
+            self.update_credit(0).await;
+            self.settlements.finish().await;
+        }
+        self.confirmations.by_ref().collect().await
+    }
+
     /// Records that the client has withdrawn its credit or has asked for a drain, or else has granted some.
     pub fn set_stopped(&mut self, is_stopped: bool, has_credit: bool) {
         if self.is_stopped && has_credit {
@@ -170,7 +188,7 @@ impl Subscription {
     }
 
     /// Applies the client's outcome to deliveries. One that is settled without an outcome is released. Unless
-    /// `is_settled`, a [`Confirmation`] follows.
+    /// `is_settled`, a [`Confirmation`] follows for each.
     ///
     /// # Errors
     ///
@@ -194,18 +212,22 @@ impl Subscription {
             },
         };
 
-        let tags: Option<Vec<u64>> = (!is_settled).then(|| deliveries.iter().map(|held| held.tag).collect());
-        let mut is_committed = None;
         if settlement == RELEASED {
+            let unsettled = deliveries.iter().filter(|_| !is_settled);
+            let released = unsettled.map(|held| Confirmation { tag: held.tag, outcome: descriptor::RELEASED });
+            self.confirmations.extend(released.map(|confirmation| ready(confirmation).boxed()));
             self.release(deliveries);
-        } else if is_settled && delay.is_none() {
-            self.settle(deliveries, settlement);
+        } else if !is_settled {
+            // Each has its own request, because one lost lease fails a request as a whole.
+            for held in deliveries {
+                let tag = held.tag;
+                let is_committed = self.settle_and_confirm(vec![held], settlement, delay);
+                self.confirmations.push(confirm(tag, settlement, is_committed).boxed());
+            }
+        } else if delay.is_some() {
+            drop(self.settle_and_confirm(deliveries, settlement, delay));
         } else {
-            is_committed = Some(self.settle_and_confirm(deliveries, settlement, delay));
-        }
-
-        if let Some(tags) = tags {
-            self.confirmations.push(confirm(tags, settlement, is_committed).boxed());
+            self.settle(deliveries, settlement);
         }
         Ok(())
     }
@@ -267,19 +289,15 @@ impl Subscription {
 }
 
 /// Waits for a settlement. A message whose settlement has failed may be delivered again, as if it had been released.
-async fn confirm(
-    tags: Vec<u64>,
-    settlement: Settlement,
-    is_committed: Option<oneshot::Receiver<bool>>,
-) -> Confirmation {
-    let is_committed = OptionFuture::from(is_committed).await == Some(Ok(true));
+async fn confirm(tag: u64, settlement: Settlement, is_committed: oneshot::Receiver<bool>) -> Confirmation {
+    let is_committed = is_committed.await == Ok(true);
     let outcome = match settlement {
         _ if !is_committed => descriptor::RELEASED,
         Settlement::Ack => descriptor::ACCEPTED,
         Settlement::Reject => descriptor::REJECTED,
         _ => descriptor::MODIFIED,
     };
-    Confirmation { tags, outcome }
+    Confirmation { tag, outcome }
 }
 
 /// Converts the error that has ended a consumer.

@@ -7,7 +7,7 @@ use dwell_amqp::codec::{Properties, Table, Value as Field};
 use dwell_amqp::common::{DURATION_MS_MAX, Delay, message_with_sections, now_ms};
 use dwell_amqp::connection::Content;
 use dwell_client::PublishMessage;
-use dwell_proto::api::reserved_headers::CALENDAR_TIMING;
+use dwell_proto::api::reserved_headers::{self, CALENDAR_TIMING};
 
 use super::fields::{id, short};
 use super::sections::{Body, Sections};
@@ -71,6 +71,13 @@ pub fn retry_delay(annotations: Items<'_>) -> Result<Option<Duration>, Error> {
     let headers = headers::of_outcome(annotations)?;
     if let Some(name) = CALENDAR_TIMING.into_iter().find(|name| headers.get(name).is_some()) {
         return Err(Error::invalid(format!("an outcome cannot have '{name}'; give the queue a calendar instead")));
+    }
+    let mut names = headers.entries().map(|entry| String::from_utf8_lossy(&entry.name).into_owned());
+    if let Some(name) = names.find(|name| reserved_headers::is_unknown(name)) {
+        return Err(Error::invalid(format!(
+            "unknown annotation '{name}': {}",
+            reserved_headers::unknown_remedy(&name)
+        )));
     }
 
     let delay_ms = match Delay::requested_by(&headers)? {

@@ -1,7 +1,6 @@
 //! Credit, drains and outcomes.
 
 use dwell_amqp1::codec::descriptor::*;
-use dwell_amqp1::codec::encoder::Encoder;
 use dwell_amqp1::codec::value::Value;
 use dwell_client::{PublishMessage, QueueSettings, Target};
 use dwell_test_support::environment::{now_ms, until};
@@ -141,36 +140,56 @@ async fn a_consumer_that_polls_with_drains_uses_attempts() {
 #[tokio::test]
 async fn a_message_whose_retry_delay_is_unusable_waits_until_it_is_rescheduled() {
     let fixture = Fixture::start(QueueSettings::default()).await;
-    for (scheduled, name) in [(1, "x-opt-delivery-time"), (2, "x-dwell-calendar")] {
+    for (scheduled, name) in [(1, "x-opt-delivery-time"), (2, "x-dwell-calendar"), (3, "x-dwell-dealy")] {
         fixture.fill(1).await;
-        let (mut client, _) = fixture.consumer(1).await;
+        let (mut client, link) = fixture.consumer(1).await;
         let received = client.receive().await;
-        let modified = |fields: &mut Encoder<'_>| {
-            fields.boolean(true).boolean(false).map(|map| _ = map.symbol(name).string("tomorrow"));
-        };
-        client.settle(received.id, MODIFIED, modified).await;
+        client.modify(received.id, name, "tomorrow").await;
+        client.send(DETACH, |fields| _ = fields.uint(link).boolean(true)).await;
 
         let (_, description) = client.expect(DETACH).await.outcome(2).unwrap_err();
         assert!(description.contains(name) && description.contains("reschedule"), "{description}");
-        let counts = fixture.counts().await;
-        assert_eq!((counts.ready, counts.scheduled), (0, scheduled));
+        fixture.until_counts((0, scheduled, 0)).await;
     }
 }
 
 #[tokio::test]
-async fn a_receiver_that_settles_second_learns_whether_its_outcome_was_applied() {
+async fn the_refusal_of_one_outcome_does_not_harm_the_links_other_messages() {
+    let fixture = Fixture::start(QueueSettings::default().attempts_max(2)).await;
+    fixture.fill(3).await;
+    let (mut client, link) = fixture.consumer(3).await;
+    let refused = client.receive().await;
+    let delayed = client.receive().await;
+    client.receive().await;
+
+    client.modify(refused.id, "x-delay", "60s").await;
+    client.expect(DETACH).await.outcome(2).unwrap_err();
+    // This outcome was on its way when the link was detached.
+    client.modify(delayed.id, "x-delay", "600000").await;
+    client.send(DETACH, |fields| _ = fields.uint(link).boolean(true)).await;
+
+    let bystander = fixture.consumer(1).await.0.receive().await;
+    assert_eq!((bystander.body(), bystander.delivery_count()), (&b"2"[..], FIRST));
+    assert_eq!(fixture.counts().await.scheduled, 2);
+}
+
+#[tokio::test]
+async fn a_receiver_that_settles_second_learns_whether_each_outcome_was_applied() {
     let fixture = Fixture::start(QueueSettings::default()).await;
-    let messages = ["a", "b"].map(|id| PublishMessage::new(QUEUE, "").message_id(id));
+    let messages = ["a", "b", "c"].map(|id| PublishMessage::new(QUEUE, "").message_id(id));
     fixture.client.publish(messages.to_vec()).await.unwrap();
-    let (mut client, _) = fixture.consumer(2).await;
-    let first = client.receive().await;
-    let second = client.receive().await;
-
-    assert_eq!(client.settle_second(first.id, ACCEPTED).await, Ok(()));
-    assert_eq!(fixture.counts().await.leased, 1);
-
+    let (mut client, link) = fixture.consumer(3).await;
+    let [held, revoked, last] = [client.receive().await.id, client.receive().await.id, client.receive().await.id];
     fixture.client.recall(Target::message_id(QUEUE, "b").revoke()).await.unwrap();
-    assert_eq!(client.settle_second(second.id, ACCEPTED).await.unwrap_err().0, "released");
+
+    client.propose((held, revoked), ACCEPTED).await;
+    assert_eq!(client.settled(held).await, Ok(()));
+    assert_eq!(fixture.counts().await.leased, 1);
+    assert_eq!(client.settled(revoked).await.unwrap_err().0, "released");
+
+    client.propose((last, last), ACCEPTED).await;
+    client.detach(link).await;
+    assert_eq!(client.settled(last).await, Ok(()));
 }
 
 #[tokio::test]

@@ -272,16 +272,27 @@ impl RawClient {
         .await;
     }
 
-    /// Sends an outcome as a receiver that settles second, and returns the outcome that the gateway settles with.
-    pub async fn settle_second(&mut self, id: u32, descriptor: u64) -> Outcome {
+    /// Sends an outcome for the deliveries from `first` to `last`, as a receiver that settles second.
+    pub async fn propose(&mut self, (first, last): (u32, u32), descriptor: u64) {
         self.send(DISPOSITION, |it| {
-            _ = it.boolean(true).uint(id).null().boolean(false).descriptor(descriptor).list(|_| {})
+            _ = it.boolean(true).uint(first).uint(last).boolean(false).descriptor(descriptor).list(|_| {})
         })
         .await;
+    }
 
-        let answer = self.expect(DISPOSITION).await;
-        assert_eq!((answer.number(1), answer.field(3)), (id, Value::Bool(true)));
+    /// Returns the outcome with which the gateway settles a delivery of its own.
+    pub async fn settled(&mut self, id: u32) -> Outcome {
+        let answer = self.expect_where(|frame| frame.parts().0 == DISPOSITION && frame.number(1) == id).await;
+        assert_eq!(answer.field(3), Value::Bool(true));
         answer.outcome(4)
+    }
+
+    /// Fails a delivery with one annotation.
+    pub async fn modify(&mut self, id: u32, name: &str, value: &str) {
+        self.settle(id, MODIFIED, |fields| {
+            fields.boolean(true).boolean(false).map(|map| _ = map.symbol(name).string(value));
+        })
+        .await;
     }
 
     pub async fn detach(&mut self, handle: u32) {
