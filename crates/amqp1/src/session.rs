@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::task::Context as TaskContext;
 
 use dwell_amqp::Code;
-use dwell_amqp::common::{BODY_TIMEOUT, Unacked};
+use dwell_amqp::common::{BODY_TIMEOUT, Unacked, UnackedDelivery};
 use futures::future::join_all;
 use tokio::time::Instant;
 
@@ -79,13 +79,8 @@ impl Session {
     ///
     /// Fails if the handle is not in use.
     pub fn link_with_handle(&mut self, handle: u32) -> Result<Option<&mut Link>, Error> {
-        Ok(self
-            .slots
-            .get_mut(&handle)
-            .ok_or_else(|| unattached(handle))?
-            .link
-            .as_mut()
-            .filter(|link| !link.is_detaching()))
+        let slot = self.slots.get_mut(&handle).ok_or_else(|| unattached(handle))?;
+        Ok(slot.link.as_mut().filter(|link| !link.is_detaching()))
     }
 
     pub fn on_flow(&mut self, flow: &Flow, output: &mut Output) -> Result<(), Error> {
@@ -253,7 +248,7 @@ impl Session {
         }
 
         let is_answer = link.is_detaching();
-        self.close_link(handle, link, context, Departure::Orderly).await;
+        self.close_link(handle, link, context).await;
         if !is_answer {
             output.write(self.window.channel, DETACH, |fields| _ = fields.uint(handle).boolean(closed));
         }
@@ -261,23 +256,15 @@ impl Session {
     }
 
     /// Ends a link that has failed. Returns false if it was detached already.
-    ///
-    /// Its messages use an attempt only if one of them has timed out, because no other failure is theirs.
     pub async fn end_failed(&mut self, id: LinkId, context: &Context, unsettled: usize) -> bool {
         let Some(slot) = self.slots.get_mut(&id.handle).filter(|slot| slot.id == id) else { return false };
-        let Some(mut link) = slot.link.take() else { return false };
-        let was_attached = !link.is_detaching();
-        let is_overdue = self.unacked.overdue().is_some_and(|held| held.consumer == Some(id.handle.into()));
+        let was_attached = slot.link.as_ref().is_some_and(|link| !link.is_detaching());
 
-        if is_overdue {
-            self.close_link(id.handle, link, context, Departure::Abrupt { unsettled }).await;
-        } else if let Link::Outgoing(outgoing) = &mut link
-            && !is_past(outgoing.detach_deadline())
-        {
-            outgoing.start_detaching();
-            slot.link = Some(link);
-        } else {
-            self.close_link(id.handle, link, context, Departure::Orderly).await;
+        if was_attached && let Some(Link::Outgoing(link)) = &mut slot.link {
+            let is_overdue = |held: &UnackedDelivery| held.consumer == Some(id.handle.into()) && is_past(held.deadline);
+            link.start_detaching(self.unacked.take_where(.., is_overdue), unsettled);
+        } else if let Some(link) = slot.link.take_if(|link| was_attached || is_past(link.deadline())) {
+            self.close_link(id.handle, link, context).await;
         }
         was_attached
     }
@@ -291,9 +278,9 @@ impl Session {
         join_all(closing).await;
     }
 
-    async fn close_link(&mut self, handle: u32, link: Link, context: &Context, departure: Departure) {
+    async fn close_link(&mut self, handle: u32, link: Link, context: &Context) {
         let unsettled = self.unacked.take_where(.., |held| held.consumer == Some(handle.into()));
-        link.close(context, unsettled, departure).await;
+        link.close(context, unsettled, Departure::Orderly).await;
     }
 }
 

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::loading::{ENVELOPE_BYTES, Loaded, Loading, Step};
-use super::subscription::{Departure, Subscription, consumer_error};
+use super::subscription::{Departure, Subscription, abandoned, consumer_error};
 use crate::codec::performative::{Attach, Flow, SENDS_SETTLED};
 use crate::context::Context;
 use crate::error::Error;
@@ -121,12 +121,19 @@ impl Outgoing {
 
     /// Stops sending, because the gateway detaches the link. It stays open for the outcomes that are on their way, since
     /// a message would return early if its retry delay were dropped.
-    pub fn start_detaching(&mut self) {
+    ///
+    /// The `overdue` deliveries use an attempt. The connection has `unsettled` ones in all.
+    pub fn start_detaching(&mut self, overdue: Vec<UnackedDelivery>, unsettled: usize) {
         self.credit = 0;
         self.drain = None;
         let unsent = self.sending.take().and_then(|sending| sending.held);
         self.settle(unsent, Settlement::Requeue);
-        self.detach_deadline.get_or_insert_with(|| Instant::now() + DETACH_TIMEOUT);
+        self.settle(overdue, abandoned(unsettled));
+
+        self.detach_deadline = Some(Instant::now() + DETACH_TIMEOUT);
+        if let Some(subscription) = &mut self.subscription {
+            subscription.set_detached();
+        }
     }
 
     /// Returns the time at which the link must be closed, after [`Self::start_detaching`].

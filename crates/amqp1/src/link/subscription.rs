@@ -39,7 +39,7 @@ const FAILED: Settlement = Settlement::Retry(RequeueCause::Reject);
 pub enum Departure {
     /// The client or the node chose to end it. Its unsettled messages use no attempt.
     Orderly,
-    /// It was lost or failed, with this many unsettled messages on the connection. Any of them may be the cause.
+    /// Its connection was lost or failed, with this many unsettled messages. Any of them may be the cause.
     Abrupt { unsettled: usize },
 }
 
@@ -52,6 +52,8 @@ enum Closing {
     Assumed,
     /// The link has asked for messages again after that, so its releases are failures.
     Disproved,
+    /// The gateway has detached the link, so nothing that is left on it is to blame.
+    Certain,
 }
 
 /// The outcome with which the gateway settles a delivery for a receiver that settles second.
@@ -176,6 +178,12 @@ impl Subscription {
         self.confirmations.by_ref().collect().await
     }
 
+    /// Records that the gateway has detached the link. From now on, only an explicit failure uses an attempt.
+    pub fn set_detached(&mut self) {
+        self.closing = Closing::Certain;
+        self.settle_released(Settlement::Interrupt);
+    }
+
     /// Records that the client has withdrawn its credit or has asked for a drain, or else has granted some.
     pub fn set_stopped(&mut self, is_stopped: bool, has_credit: bool) {
         if self.is_stopped && has_credit {
@@ -241,10 +249,8 @@ impl Subscription {
         // Prevent the cluster from delivering the requeued messages to this consumer again.
         self.update_credit(0).await;
         let (settlement, of_released) = match departure {
-            Departure::Orderly => (Settlement::Interrupt, Settlement::Interrupt),
-            Departure::Abrupt { unsettled } => {
-                (Settlement::Abandon { cause: RequeueCause::ChannelClose, unsettled }, RELEASED)
-            }
+            Departure::Abrupt { unsettled } if self.closing != Closing::Certain => (abandoned(unsettled), RELEASED),
+            _ => (Settlement::Interrupt, Settlement::Interrupt),
         };
         self.settle_released(of_released);
         self.settle(unsettled, settlement);
@@ -271,6 +277,10 @@ impl Subscription {
     }
 
     fn release(&mut self, deliveries: Vec<UnackedDelivery>) {
+        if self.closing == Closing::Certain {
+            return self.settle(deliveries, Settlement::Interrupt);
+        }
+
         let is_doubtful = |held: &UnackedDelivery| self.is_stopped || held.source.is_last_attempt(&held.delivery);
         let (doubtful, failed): (Vec<_>, Vec<_>) = deliveries.into_iter().partition(is_doubtful);
         self.settle(failed, RELEASED);
@@ -286,6 +296,11 @@ impl Subscription {
         let released = std::mem::take(&mut self.released);
         self.settle(released, settlement);
     }
+}
+
+/// Returns the settlement of a delivery that the client has left behind, as one of `unsettled` on its connection.
+pub fn abandoned(unsettled: usize) -> Settlement {
+    Settlement::Abandon { cause: RequeueCause::ChannelClose, unsettled }
 }
 
 /// Waits for a settlement. A message whose settlement has failed may be delivered again, as if it had been released.

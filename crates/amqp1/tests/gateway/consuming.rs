@@ -1,5 +1,7 @@
 //! Credit, drains and outcomes.
 
+use std::time::Duration;
+
 use dwell_amqp1::codec::descriptor::*;
 use dwell_amqp1::codec::value::Value;
 use dwell_client::{PublishMessage, QueueSettings, Target};
@@ -171,6 +173,29 @@ async fn the_refusal_of_one_outcome_does_not_harm_the_links_other_messages() {
     let bystander = fixture.consumer(1).await.0.receive().await;
     assert_eq!((bystander.body(), bystander.delivery_count()), (&b"2"[..], FIRST));
     assert_eq!(fixture.counts().await.scheduled, 2);
+}
+
+#[tokio::test]
+async fn no_way_of_leaving_a_detached_link_uses_an_attempt() {
+    let fixture = Fixture::start(QueueSettings::default().attempts_max(1)).await;
+    for (round, releases) in [(1, true), (2, false)] {
+        fixture.fill(2).await;
+        let (mut client, _) = fixture.consumer(2).await;
+        let refused = client.receive().await;
+        let bystander = client.receive().await;
+        client.modify(refused.id, "x-delay", "60s").await;
+        client.expect(DETACH).await.outcome(2).unwrap_err();
+
+        if releases {
+            client.settle(bystander.id, RELEASED, |_| {}).await;
+        } else {
+            drop(client);
+        }
+        until("nothing is leased", async || fixture.counts().await.leased == 0).await;
+        let counts = fixture.counts().await;
+        assert_eq!((counts.ready, counts.scheduled), (1, round));
+        fixture.client.receive(QUEUE, 1, Duration::ZERO).await.unwrap()[0].ack().await.unwrap();
+    }
 }
 
 #[tokio::test]
