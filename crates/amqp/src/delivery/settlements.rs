@@ -49,25 +49,22 @@ impl Settlement {
     }
 
     /// Acks, requeues or rejects `deliveries` as a batch. If `retry_delay` is `None`, the queue decides when and where
-    /// to requeue retried messages.
-    async fn try_send(self, deliveries: Deliveries, retry_delay: Option<Duration>) -> Result<(), Error> {
-        match self {
+    /// to requeue retried messages. Returns whether the cluster has committed the settlement of all of them.
+    async fn send(self, deliveries: Deliveries, retry_delay: Option<Duration>) -> bool {
+        let settled = match self {
             Settlement::Ack => Delivery::ack_all(&deliveries).await,
             Settlement::Requeue => Delivery::requeue_all(&deliveries, retry_delay).await,
             Settlement::Interrupt => Delivery::requeue_running_all(&deliveries, retry_delay).await,
             Settlement::Retry(_) => Delivery::nack_all(&deliveries, retry_delay).await,
             Settlement::Abandon { unsettled, .. } => Delivery::abandon_all(&deliveries, retry_delay, unsettled).await,
             Settlement::Reject => Delivery::reject_all(&deliveries).await,
-        }
-    }
-
-    /// Like [`Self::try_send`], for a client that expects no answer.
-    async fn send(self, deliveries: Deliveries, retry_delay: Option<Duration>) {
-        match self.try_send(deliveries, retry_delay).await {
+        };
+        match &settled {
             // The message of a lost lease is redelivered to another consumer.
             Ok(()) | Err(Error::LeaseLost | Error::NotFound(_)) => {}
             Err(error) => tracing::debug!(%error, settlement = ?self, "failed to settle AMQP deliveries"),
         }
+        settled.is_ok()
     }
 }
 
@@ -119,12 +116,12 @@ impl Settlements {
             Some(held) if delay.is_none() => settlement.resolve(&held.source),
             _ => (settlement, delay),
         };
-        let sending = settlement.try_send(deliveries.into_iter().map(|held| held.delivery).collect(), delay);
+        let sending = settlement.send(deliveries.into_iter().map(|held| held.delivery).collect(), delay);
 
-        let (sender, is_committed) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.send_acks();
-        self.in_flight.push(sending.map(|sent| _ = sender.send(sent.is_ok())).boxed());
-        is_committed
+        self.in_flight.push(sending.map(|is_committed| _ = sender.send(is_committed)).boxed());
+        receiver
     }
 
     /// Returns true if [`Self::next`] has nothing to drive.
@@ -140,13 +137,13 @@ impl Settlements {
 
     fn submit(&mut self, deliveries: Deliveries, settlement: Settlement, retry_delay: Option<Duration>) {
         self.send_acks();
-        self.in_flight.push(settlement.send(deliveries, retry_delay).boxed());
+        self.in_flight.push(settlement.send(deliveries, retry_delay).map(drop).boxed());
     }
 
     /// Submits the buffered acks as one batch.
     pub fn send_acks(&mut self) {
         if !self.acked.is_empty() {
-            self.in_flight.push(Settlement::Ack.send(std::mem::take(&mut self.acked), None).boxed());
+            self.in_flight.push(Settlement::Ack.send(std::mem::take(&mut self.acked), None).map(drop).boxed());
         }
     }
 
@@ -169,7 +166,7 @@ impl Settlements {
         }
         if self.received_in_flight.is_empty() {
             for ((settlement, retry_delay), deliveries) in std::mem::take(&mut self.received) {
-                self.received_in_flight.push(settlement.send(deliveries, retry_delay).boxed());
+                self.received_in_flight.push(settlement.send(deliveries, retry_delay).map(drop).boxed());
             }
         }
         tokio::select! {
