@@ -272,7 +272,10 @@ impl Subscription {
     /// Makes messages wait for an operator, and returns the error that tells the client so.
     fn park(&mut self, deliveries: Vec<UnackedDelivery>, mut error: Error) -> Error {
         drop(self.settle_and_confirm(deliveries, Settlement::Requeue, Some(RETRY_DELAY_MAX)));
-        error.failure.reason.insert_str(0, "the message is now due in ten years, so reschedule it: ");
+        error
+            .failure
+            .reason
+            .insert_str(0, "unless its lease has ended, the message waits ten years, so reschedule it: ");
         error
     }
 
