@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dwell_amqp1::codec::descriptor::*;
 use dwell_amqp1::codec::encoder::Encoder;
 use dwell_amqp1::codec::value::Value;
-use dwell_client::QueueSettings;
+use dwell_client::{PublishMessage, QueueSettings};
 
 use crate::fixture::{Fixture, QUEUE};
 use crate::raw_client::{Message, RawClient, Received, encode, terminus};
@@ -77,4 +77,21 @@ async fn a_binding_with_arguments_is_removed_at_the_location_that_is_listed() {
     let location = binding.get("location").unwrap().as_text().unwrap();
     assert_eq!(management.request("DELETE", location, |_| {}).await.0, 204);
     assert_eq!(fixture.client.list_bindings("x").await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_consumer_timeout_detaches_the_link_and_uses_an_attempt() {
+    let fixture = Fixture::start(QueueSettings::default()).await;
+    let arguments =
+        |map: &mut Encoder<'_>| _ = map.string("arguments").map(|it| _ = it.string("x-consumer-timeout").uint(100));
+    assert_eq!(Management::open(&fixture).await.request("PUT", "/queues/slow", arguments).await.0, 201);
+    fixture.client.publish_one(PublishMessage::new("slow", "")).await.unwrap();
+
+    let mut client = fixture.connect().await;
+    for failures in [0, 1] {
+        let link = client.receiver("slow").await;
+        client.grant(link, 1).await;
+        assert_eq!(client.receive().await.delivery_count(), Value::Unsigned(failures));
+        assert_eq!(client.expect(DETACH).await.outcome(2).unwrap_err().0, "amqp:precondition-failed");
+    }
 }
