@@ -34,6 +34,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dwell/v1/time.proto",
         "dwell/v1/backups.proto",
         "dwell/peer/v1/raft.proto",
+        "dwell/peer/v1/partitions.proto",
         "externalscaler/externalscaler.proto",
     ];
     let descriptors = protox::compile(files, [&root])?;
@@ -69,18 +70,22 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Generates the call of `operations!` in `src/api/operation.rs`, with the signature of each RPC of the client API.
+/// Generates the call of `operations!` in `src/api/operation.rs`, with the signature of each RPC that a broker serves.
 fn operations_macro(descriptors: &tonic_prost_build::FileDescriptorSet) -> String {
     let payload = |name: &str, is_stream: bool| {
-        let name = name.replace(".dwell.v1.", "v1::");
+        let name = name.replace(".dwell.v1.", "v1::").replace(".dwell.peer.v1.", "peer::");
         if is_stream { format!("MessageStream<{name}>") } else { name }
     };
     let mut rows = Vec::new();
-    for service in descriptors.file.iter().filter(|file| file.package() == "dwell.v1").flat_map(|file| &file.service) {
-        for method in &service.method {
-            let request = payload(method.input_type(), method.client_streaming());
-            let response = payload(method.output_type(), method.server_streaming());
-            rows.push(format!("{}.{}({request}) -> {response};", service.name(), method.name()));
+    let is_routed = |package: &str, service: &str| package == "dwell.v1" || service == "Partitions";
+    for file in &descriptors.file {
+        for service in file.service.iter().filter(|service| is_routed(file.package(), service.name())) {
+            for method in &service.method {
+                let request = payload(method.input_type(), method.client_streaming());
+                let response = payload(method.output_type(), method.server_streaming());
+                let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
+                rows.push(format!("{path:?}({request}) -> {response};"));
+            }
         }
     }
     format!("operations! {{ {} }}", rows.join("\n"))

@@ -104,7 +104,8 @@ async fn is_deleted(client: &Client, name: &str) -> bool {
 
 /// Returns whether another attempt may succeed although the user changes nothing.
 fn may_be_temporary(error: &Error) -> bool {
-    !matches!(error, Error::NotFound(_) | Error::Unauthenticated(_) | Error::PermissionDenied(_) | Error::NoServer(_))
+    let is_refused = matches!(error, Error::NotFound(_) | Error::InvalidArgument(_));
+    !is_refused && !matches!(error, Error::Unauthenticated(_) | Error::PermissionDenied(_) | Error::NoServer(_))
 }
 
 /// A backup in progress.

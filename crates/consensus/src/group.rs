@@ -38,7 +38,7 @@ use crate::peer::member_health::MemberHealth;
 use crate::peer::reports::Reports;
 use crate::peer::{PeerNetwork, report_poller};
 use crate::prefetch::{PrefetchPool, Prefetcher};
-use crate::proposer::{Pipeline, Proposer};
+use crate::proposer::{Introduction, Pipeline, Proposer};
 pub use crate::raft::error::ReadError;
 use crate::raft::handle::{Raft, with_raft_state};
 use crate::raft::leader_lease::LeaderLease;
@@ -155,7 +155,7 @@ impl Group {
         options: ReplicaOptions,
         registry: &'a Registry,
     ) -> BoxFuture<'a, Result<Group, GroupError>> {
-        let ReplicaOptions { group_id, stores, raft, bootstrap_nodes, clock, effects, timer_gate } = options;
+        let ReplicaOptions { group_id, stores, raft, bootstrap_nodes, clock, effects, timer_gate, partition } = options;
         let log = stores.log.clone();
         let may_bootstrap =
             !stores.gate.is_recovering() && bootstrap_nodes.iter().any(|(node_id, _)| *node_id == self.node_id);
@@ -170,6 +170,7 @@ impl Group {
             clock,
             effects,
             timer_gate,
+            partition,
             identity: self.identity.clone(),
         };
         Box::pin(async move {
@@ -233,7 +234,7 @@ impl Group {
         }
         let mut config = raft_config(&options.raft).map_err(|error| GroupError::Options(error.to_string()))?;
         let is_recovering = gate.is_recovering();
-        let GroupOptions { node_id, group_id, identity, logs, timer_gate, .. } = options;
+        let GroupOptions { node_id, group_id, identity, logs, timer_gate, partition, .. } = options;
         if is_system && log_state.last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
         }
@@ -256,7 +257,7 @@ impl Group {
             timers.clone(),
             clock.clone(),
             announcements.clone(),
-            gate.accepted_loss().clone(),
+            Introduction { accepted_loss: gate.accepted_loss().clone(), partition },
             network.apply_lag().clone(),
             registry,
         )?;

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_machine::{AdvanceIds, Batch, Command, DetachAll, Reply};
+use dwell_machine::{AdvanceIds, Batch, Command, DetachAll, Partition, Reply};
 use dwell_metrics::RegistryExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
@@ -75,6 +75,15 @@ impl PendingReply {
     }
 }
 
+/// The facts that a leader reports to the state machine in its first log entry.
+#[derive(Default)]
+pub struct Introduction {
+    /// An operator's consent to data loss.
+    pub accepted_loss: AcceptedLoss,
+    /// The partition that the group is, if it is one.
+    pub partition: Option<Partition>,
+}
+
 impl Proposer {
     /// Starts the task that batches commands into log entries. `announcements` provides the command formats that the
     /// members support, and `apply_lag` the progress of the followers.
@@ -83,7 +92,7 @@ impl Proposer {
         timers: RaftTimers,
         clock: ClusterClock,
         announcements: Announcements,
-        accepted_loss: AcceptedLoss,
+        introduction: Introduction,
         apply_lag: ApplyLag,
         registry: &Registry,
     ) -> Result<Proposer, prometheus::Error> {
@@ -103,7 +112,7 @@ impl Proposer {
             cooldowns: FuturesUnordered::new(),
             introduced: None,
             introducing: false,
-            accepted_loss,
+            introduction,
         };
         tokio::spawn(worker.run());
         Ok(Proposer { queues, writing, raft, announcements })
@@ -214,7 +223,7 @@ struct Worker {
     /// the entry comes first even if it is retried. Retries happen because a new leader rejects writes until a majority
     /// has responded.
     introducing: bool,
-    accepted_loss: AcceptedLoss,
+    introduction: Introduction,
 }
 
 /// The bookkeeping for an in-flight log entry, including the callers that are waiting for its replies.
@@ -373,7 +382,8 @@ impl Worker {
         let advance_ids = Command::AdvanceIds(AdvanceIds {
             wall_ms: self.clock.agreed_ms().unwrap_or_else(|| self.clock.wall_ms()),
             term,
-            loss_accepted_in_term: self.accepted_loss.term(),
+            loss_accepted_in_term: self.introduction.accepted_loss.term(),
+            partition: self.introduction.partition,
         });
         [detach_all, advance_ids].into_iter().chain(format.map(Command::adopt_format)).collect()
     }

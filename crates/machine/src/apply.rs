@@ -24,6 +24,7 @@ mod file;
 pub(crate) mod admin;
 pub(crate) mod tick;
 mod pause;
+mod topology_changes;
 
 use crate::command::{Command, Pinned, Stamp};
 use crate::refusal::Refusal;
@@ -33,7 +34,7 @@ use crate::store::{Store, StoreResult};
 use actor::Actor;
 use admin::namespace::NamespaceHandler;
 use admin::{cluster_time, console_session, ids, tzdb_update, user};
-use consume::{receive, session, settle};
+use consume::{pull, receive, session, settle};
 use error::{ApplyError, ApplyResult};
 use message::{follow_up, retention};
 use mutation::{bulk, forget, targeted};
@@ -61,13 +62,26 @@ pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: 
             retention::request_scan(step.meta);
         }
         let before = step.budget.command_cost();
-        let reply = handle(&mut step, &mut system, command).or_else(ApplyError::into_reply)?;
+        let reply = handle_logged(&mut step, &mut system, command).or_else(ApplyError::into_reply)?;
         follow_up::run(&mut step)?;
         debug_assert!(step.scratch.suspended.is_empty(), "a transaction must resume its queues");
         step.applied.replies.push(reply);
         step.applied.costs.push(step.budget.command_cost() - before);
     }
+    pull::report_changes(&mut step);
     Ok(step.applied)
+}
+
+/// Handles a command that is not part of another one.
+#[inline]
+fn handle_logged(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Command) -> ApplyResult {
+    match step.meta.partition() {
+        Some(partition) if command.changes_topology() && partition.index == 0 => {
+            topology_changes::decide(step, command, |step, command| handle(step, system, command))
+        }
+        Some(_) if command.changes_topology() => Err(Refusal::NothingToDo.into()),
+        _ => handle(step, system, command),
+    }
 }
 
 fn handle_pinned(step: &mut Step<'_, impl Store>, system: &mut System<'_>, pinned: Pinned) -> ApplyResult {
@@ -99,6 +113,11 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::DetachAll(_) => Ok(session::detach_all(step)),
         Command::SetCredit(command) => session::set_credit(step, &command),
         Command::Demand(command) => session::demand(step, &command),
+        Command::Take(command) => pull::take(step, &command),
+        Command::ReplayTopologyChange(change) => {
+            topology_changes::replay(step, *change, |step, command| handle(step, system, command))
+        }
+        Command::TrimTopologyChanges(command) => Ok(topology_changes::trim(step, command)),
         Command::Receive(command) => receive::receive(step, &command),
         Command::Ack(command) => settle::ack(step, &command),
         Command::Nack(command) => settle::nack(step, &command),

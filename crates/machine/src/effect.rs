@@ -15,6 +15,8 @@ pub enum Effect {
     Revoked { consumer: u64, attachment: u64, lease: Lease, reason: RevokeReason },
     /// Tell the consumer to start or stop requesting messages on [demand](crate::Demand).
     FlowChanged { consumer: u64, attachment: u64, on_demand: bool },
+    /// Tell the coordinator of a pulled consumer what the consumer holds, and what it could take.
+    Pulled { attachment: u64, status: PullStatus },
     /// Close the consumer's stream.
     CloseConsumer { consumer: u64, attachment: u64, reason: CloseReason },
     /// Wake one blocked receive request, because the queue has a ready message that no connected consumer can accept.
@@ -36,6 +38,23 @@ pub enum Effect {
     UsersChanged,
     /// The namespace catalog changed. Every node handles this effect, not only the leader.
     CatalogChanged,
+}
+
+/// The state of a [pulled](crate::Attach::is_pulled) consumer in one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PullStatus {
+    /// The queue ID.
+    pub queue: u64,
+    /// The number of leases that the consumer holds.
+    pub held: u32,
+    /// Whether one of them needs isolation, so that the client must get no other message.
+    pub is_isolated: bool,
+    /// Whether this follows the deliveries of a [`crate::Take`].
+    pub answers_take: bool,
+    /// Whether more messages are ready. If not, an [`Effect::Wake`] announces the next.
+    pub has_ready: bool,
+    /// Whether a message waits for a client that holds nothing.
+    pub has_suspect: bool,
 }
 
 /// The reason that a lease was taken from a connected consumer.

@@ -53,7 +53,7 @@ pub use cron::dialect::{CronDialect, CronTranslation};
 pub use cron::error::CronError;
 pub use cron::recurrence_error::RecurrenceError;
 pub use cron::translate::translate_cron;
-pub use effect::{CloseReason, Delivery, Effect, RevokeReason};
+pub use effect::{CloseReason, Delivery, Effect, PullStatus, RevokeReason};
 pub use name_pattern::{NamePattern, PatternError};
 pub use query::authorization::RemovedRoute;
 pub use query::browse::{Browse, Page};

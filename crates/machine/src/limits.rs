@@ -296,6 +296,12 @@ pub const HOLDERS_MAX: usize = 1000;
 /// The maximum number of namespaces, excluding `default`. The number is limited because the namespace catalog is held
 /// in memory.
 pub const NAMESPACES_MAX: usize = 1000;
+/// The maximum number of partitions in a namespace. Each counts toward [`NAMESPACES_MAX`].
+pub const PARTITIONS_MAX: usize = 64;
+/// The maximum number of topology changes that wait for an unavailable partition.
+pub const TOPOLOGY_CHANGES_MAX: u64 = 1000;
+/// The maximum number of messages that one [`crate::Take`] leases.
+pub const TAKE_MAX: u32 = 1000;
 /// Maximum length of a namespace name, in bytes.
 pub const NAMESPACE_NAME_BYTES_MAX: usize = 63;
 /// Maximum number of zones that a namespace can be restricted to.

@@ -33,3 +33,4 @@ pub(crate) mod workload;
 mod period_counts;
 pub(crate) mod timeline;
 pub(crate) mod diagnostics;
+mod partition;

@@ -15,6 +15,10 @@ pub enum Refusal {
         conflict_remedy(.field, .version)
     )]
     QueueDiffers { queue: String, field: &'static str, current: String, requested: String, version: u32 },
+    #[error("{limit} topology changes are waiting for an unavailable partition; `dwell status` names it")]
+    TooManyTopologyChanges { limit: u64 },
+    #[error("a partitioned namespace does not support {change}; declare another calendar, and use that instead")]
+    CalendarPartitioned { change: &'static str },
     #[error("cannot delete queue `{queue}`: it holds {messages} message(s) and `if_empty` is set")]
     QueueNotEmpty { queue: String, messages: u64 },
     #[error("cannot delete queue `{queue}`: it has {messages} waiting message(s) and `if_empty` is set")]

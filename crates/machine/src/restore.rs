@@ -40,7 +40,7 @@ pub fn rebootstrap(
     let mut catalog = read_catalog(store)?;
     let mut users = Users::load(store)?;
     catalog.reset_placement(store, placed);
-    users.revoke_permissions(store, |name| catalog.get(name).is_none());
+    users.revoke_permissions(store, |name| catalog.groups_of(name).is_empty());
     Ok(())
 }
 

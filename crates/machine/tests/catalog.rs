@@ -45,6 +45,7 @@ fn creation(name: &str, replicas: u32, zones: &[&str], nodes: &[u64]) -> CreateN
     let zones = zones.iter().map(|zone| zone.to_string()).collect();
     let bootstrap_nodes = nodes.iter().map(bootstrap_node).collect();
     CreateNamespace {
+        partitions: Vec::new(),
         name: name.into(),
         replicas,
         zones,

@@ -16,6 +16,7 @@ mod dead_letters;
 mod jobs;
 mod namespaces;
 mod outboxes;
+mod partitions;
 mod files;
 mod producers;
 mod queues;

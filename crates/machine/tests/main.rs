@@ -14,6 +14,7 @@ mod malformed_input;
 mod model;
 mod outboxes;
 mod files;
+mod partitions;
 mod pinned;
 mod policies;
 mod prefetch;

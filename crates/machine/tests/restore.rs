@@ -130,8 +130,9 @@ fn a_new_leader_reuses_no_id_of_lost_entries_or_a_deleted_namespace() {
 
 #[test]
 fn an_accepted_loss_counts_as_one_restore() {
-    let lead =
-        |store, term, wall_ms| Node::lead_with(store, AdvanceIds { wall_ms, term, loss_accepted_in_term: Some(4) });
+    let lead = |store, term, wall_ms| {
+        Node::lead_with(store, AdvanceIds { wall_ms, term, loss_accepted_in_term: Some(4), partition: None })
+    };
     let by = |sequence| Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
     let ack = |leases: &[Lease]| Command::Ack(Ack { queue: QUEUE.into(), leases: leases.to_vec() });
     let mut node = Node::lead(MemoryStore::default(), START_MS);
@@ -168,8 +169,10 @@ fn a_namespace_that_the_catalog_has_lost_is_neither_reused_nor_deleted() {
     let outdated = node.store.clone();
     let lost = create(&mut node, "lost");
 
-    let mut node =
-        Node::lead_with(outdated, AdvanceIds { wall_ms: START_MS + 1, term: 2, loss_accepted_in_term: Some(1) });
+    let mut node = Node::lead_with(
+        outdated,
+        AdvanceIds { wall_ms: START_MS + 1, term: 2, loss_accepted_in_term: Some(1), partition: None },
+    );
     let new = create(&mut node, "new");
     assert!(new > lost);
     for name in ["old", "new"] {

@@ -5,6 +5,7 @@
 #![allow(clippy::doc_overindented_list_items, reason = "prost adds a space to each indented line of a comment")]
 
 pub mod v1;
+pub mod peer;
 pub mod duration;
 pub mod enums;
 pub mod limits;
@@ -17,11 +18,6 @@ pub mod failure_limits;
 pub mod api;
 
 pub use request::FILE_DESCRIPTOR_SET;
-
-/// The node-to-node protocol, `dwell.peer.v1`.
-pub mod peer {
-    tonic::include_proto!("dwell.peer.v1");
-}
 
 /// KEDA's external scaler protocol, `externalscaler`.
 pub mod externalscaler {

@@ -1,4 +1,4 @@
-//! The valid ranges of a queue's rate, concurrency and history settings, and the size of a batch of mutations.
+//! The valid ranges of a queue's rate, concurrency and history settings, and the limits of batches and streams.
 //!
 //! The server enforces them. Clients can also check them, to report an error under their own name for a setting.
 
@@ -24,3 +24,14 @@ pub const FAILED_BYTES_MIN: u64 = 4 * 1024;
 
 /// Maximum number of recalls and reschedules in a batch.
 pub const BATCHED_MUTATIONS_MAX: usize = 256;
+
+/// Maximum credit of a consumer, and maximum count of one request for demand.
+pub const CREDIT_MAX: u32 = 10_000;
+/// Maximum extra credit of a consumer.
+pub const EXTRA_CREDIT_MAX: u32 = 240_000;
+/// Maximum number of consumers on one stream.
+pub const STREAM_CONSUMERS_MAX: usize = 1000;
+/// Maximum total credit of the consumers on one stream.
+pub const STREAM_CREDIT_MAX: usize = 100_000;
+/// The size above which a heartbeat announces a response on a consume stream.
+pub const LARGE_RESPONSE_BYTES: usize = 32 * 1024;

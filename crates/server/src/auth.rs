@@ -164,7 +164,7 @@ impl Access {
 
     /// Returns a handle that checks permissions in `namespace`. Both handles share the same users.
     pub fn within(&self, namespace: &str) -> Access {
-        Access { namespace: namespace.into(), guard: self.guard.clone() }
+        Access { namespace: dwell_machine::namespace_of(namespace).into(), guard: self.guard.clone() }
     }
 
     /// Returns whether `user` exists and meets a requirement. Always true if authentication is disabled.

@@ -22,6 +22,7 @@
 //! | `single_sign_on` | users and permissions for the accounts of an identity provider |
 //! | `router` | local execution and forwarding to the leader |
 //! | `push_supervisor` | starting and stopping the pushers on a leader |
+//! | `topology_relay` | completing the topology changes of partitioned namespaces |
 //! | `grpc` | the gRPC front end |
 //! | `hosting` | starting, moving and removing namespace replicas |
 //! | `node` | startup, ports and the HTTP endpoints |
@@ -46,6 +47,7 @@ mod broker;
 mod single_sign_on;
 mod router;
 mod push_supervisor;
+mod topology_relay;
 mod grpc;
 mod hosting;
 mod node;

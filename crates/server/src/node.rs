@@ -80,6 +80,7 @@ use crate::single_sign_on::service::SignOnService;
 use crate::telemetry::connections::OpenConnections;
 use crate::telemetry::metrics::PublishMetrics;
 use crate::telemetry::traces::Traces;
+use crate::topology_relay;
 
 /// The HTTP/2 receive window of a client connection, as a multiple of the per-stream window.
 const WINDOWS_PER_CONNECTION: u32 = 4;
@@ -328,6 +329,7 @@ impl Node {
         let router = Router::new(&resources, replicas.clone(), fences, environment.peer_transport, &config);
         let grpc = GrpcService::new(router.clone(), standard_services, &resources, config.client_address.port());
         group.spawn(push_supervisor::supervise(resources.clone(), replicas.clone(), router.clone()));
+        group.spawn(topology_relay::run(replicas.clone(), router.clone()));
         group.spawn(hosting::maintain(hosting_context, config.clone()));
         let system = group.clone();
         let backlog_bytes_max = config.archive_url.as_ref().map_or(u64::MAX, |_| config.archive_backlog_bytes_max);

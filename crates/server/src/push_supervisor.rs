@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::types::GroupId;
-use dwell_machine::{Machine, PushQueue, Suspension, WorkKind};
+use dwell_machine::{Machine, Partition, PushQueue, Suspension, WorkKind};
 use dwell_proto::v1;
 use futures::FutureExt as _;
 use tokio::sync::watch;
@@ -130,10 +130,12 @@ impl Supervisor {
         let hold = Hold::new(group, queue, previous);
         let clock = group.clock.clone();
         let task = PushTask {
-            broker: Arc::new(NodeBroker::acting_as(self.router.clone(), user(queue))),
+            broker: Arc::new(
+                NodeBroker::acting_as(self.router.clone(), user(queue)).in_partition(namespace.partition()),
+            ),
             namespace: namespace.name().to_owned(),
             queue: queue.name.clone(),
-            settings: settings_with_credentials(queue),
+            settings: share_of(settings_with_credentials(queue), namespace.partition()),
             secrets: queue.secrets.iter().map(|secret| secret.key.clone()).collect(),
             held_until_ms: hold.until_ms.clone(),
             now_ms: Arc::new(move || clock.now_ms()),
@@ -219,6 +221,12 @@ async fn wait_until_allowed(pusher: &dyn Pusher, task: &PushTask, problem: &Push
 
 fn warn(task: &PushTask, reason: &str) {
     tracing::warn!(namespace = %task.namespace, queue = %task.queue, reason, "a queue is not being pushed");
+}
+
+/// Divides the concurrency among the partitions, each of which pushes its own messages.
+fn share_of(settings: v1::PushSettings, partition: Option<Partition>) -> v1::PushSettings {
+    let concurrency = settings.concurrency.div_ceil(partition.map_or(1, |partition| partition.count));
+    v1::PushSettings { concurrency, ..settings }
 }
 
 /// Returns a queue's push settings with the write-only values that its requests need.

@@ -45,6 +45,11 @@ const (
 	ErrorReason_ERROR_REASON_INVALID_REQUEST ErrorReason = 3003
 	// Routing and copying the request's messages takes too much work. Publish fewer messages per request.
 	ErrorReason_ERROR_REASON_BATCH_TOO_LARGE ErrorReason = 3004
+	// In a partitioned namespace, a message's ID, deduplication ID, group and schedule must have one key. The key of a name
+	// is the text in its first `{...}`, or else the whole name.
+	ErrorReason_ERROR_REASON_KEYS_DIFFER ErrorReason = 3005
+	// A partitioned namespace does not support the operation or the setting. Use a namespace without partitions.
+	ErrorReason_ERROR_REASON_NOT_PARTITIONABLE ErrorReason = 3006
 	// The call timed out. A write may have been applied.
 	ErrorReason_ERROR_REASON_DEADLINE_EXCEEDED ErrorReason = 4001
 	// The namespace does not exist. Metadata: `namespace`, if the request named one.
@@ -193,6 +198,8 @@ var (
 		3002:  "ERROR_REASON_UNKNOWN_FIELD",
 		3003:  "ERROR_REASON_INVALID_REQUEST",
 		3004:  "ERROR_REASON_BATCH_TOO_LARGE",
+		3005:  "ERROR_REASON_KEYS_DIFFER",
+		3006:  "ERROR_REASON_NOT_PARTITIONABLE",
 		4001:  "ERROR_REASON_DEADLINE_EXCEEDED",
 		5001:  "ERROR_REASON_NAMESPACE_NOT_FOUND",
 		5002:  "ERROR_REASON_QUEUE_NOT_FOUND",
@@ -264,6 +271,8 @@ var (
 		"ERROR_REASON_UNKNOWN_FIELD":             3002,
 		"ERROR_REASON_INVALID_REQUEST":           3003,
 		"ERROR_REASON_BATCH_TOO_LARGE":           3004,
+		"ERROR_REASON_KEYS_DIFFER":               3005,
+		"ERROR_REASON_NOT_PARTITIONABLE":         3006,
 		"ERROR_REASON_DEADLINE_EXCEEDED":         4001,
 		"ERROR_REASON_NAMESPACE_NOT_FOUND":       5001,
 		"ERROR_REASON_QUEUE_NOT_FOUND":           5002,
@@ -510,14 +519,16 @@ const file_dwell_v1_errors_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\x82\x13\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xc6\x13\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x16ERROR_REASON_CANCELLED\x10\xe9\a\x12\x1f\n" +
 	"\x1aERROR_REASON_INVALID_FIELD\x10\xb9\x17\x12\x1f\n" +
 	"\x1aERROR_REASON_UNKNOWN_FIELD\x10\xba\x17\x12!\n" +
 	"\x1cERROR_REASON_INVALID_REQUEST\x10\xbb\x17\x12!\n" +
-	"\x1cERROR_REASON_BATCH_TOO_LARGE\x10\xbc\x17\x12#\n" +
+	"\x1cERROR_REASON_BATCH_TOO_LARGE\x10\xbc\x17\x12\x1d\n" +
+	"\x18ERROR_REASON_KEYS_DIFFER\x10\xbd\x17\x12#\n" +
+	"\x1eERROR_REASON_NOT_PARTITIONABLE\x10\xbe\x17\x12#\n" +
 	"\x1eERROR_REASON_DEADLINE_EXCEEDED\x10\xa1\x1f\x12%\n" +
 	" ERROR_REASON_NAMESPACE_NOT_FOUND\x10\x89'\x12!\n" +
 	"\x1cERROR_REASON_QUEUE_NOT_FOUND\x10\x8a'\x12$\n" +

@@ -1229,6 +1229,7 @@ type ConsumeRequest struct {
 	//	*ConsumeRequest_Close
 	//	*ConsumeRequest_Detach
 	//	*ConsumeRequest_Demand
+	//	*ConsumeRequest_Take
 	Request isConsumeRequest_Request `protobuf_oneof:"request"`
 	// The number that identifies the consumer within this stream, chosen by the client in `attach`. It can be left at 0
 	// if the stream has only one consumer.
@@ -1353,6 +1354,15 @@ func (x *ConsumeRequest) GetDemand() *Demand {
 	return nil
 }
 
+func (x *ConsumeRequest) GetTake() *Take {
+	if x != nil {
+		if x, ok := x.Request.(*ConsumeRequest_Take); ok {
+			return x.Take
+		}
+	}
+	return nil
+}
+
 func (x *ConsumeRequest) GetConsumer() uint32 {
 	if x != nil {
 		return x.Consumer
@@ -1411,6 +1421,11 @@ type ConsumeRequest_Demand struct {
 	Demand *Demand `protobuf:"bytes,10,opt,name=demand,proto3,oneof"`
 }
 
+type ConsumeRequest_Take struct {
+	// Used only between nodes.
+	Take *Take `protobuf:"bytes,11,opt,name=take,proto3,oneof"`
+}
+
 func (*ConsumeRequest_Attach) isConsumeRequest_Request() {}
 
 func (*ConsumeRequest_Ack) isConsumeRequest_Request() {}
@@ -1426,6 +1441,8 @@ func (*ConsumeRequest_Close) isConsumeRequest_Request() {}
 func (*ConsumeRequest_Detach) isConsumeRequest_Request() {}
 
 func (*ConsumeRequest_Demand) isConsumeRequest_Request() {}
+
+func (*ConsumeRequest_Take) isConsumeRequest_Request() {}
 
 // A request to open or resume a consumer.
 type Attach struct {
@@ -1490,7 +1507,9 @@ type Attach struct {
 	ClientAddress string `protobuf:"bytes,18,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	// If set, attaching fails with `NOT_FOUND` unless this is the queue's `Queue.id`. An exclusive owner must set it, so
 	// that a late request cannot take over a new queue with the same name.
-	QueueId       *uint64 `protobuf:"varint,19,opt,name=queue_id,json=queueId,proto3,oneof" json:"queue_id,omitempty"`
+	QueueId *uint64 `protobuf:"varint,19,opt,name=queue_id,json=queueId,proto3,oneof" json:"queue_id,omitempty"`
+	// Used only between nodes: the consumer is attached to one partition without credit, and gets messages with `Take`.
+	IsPulled      bool `protobuf:"varint,20,opt,name=is_pulled,json=isPulled,proto3" json:"is_pulled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1644,6 +1663,150 @@ func (x *Attach) GetQueueId() uint64 {
 	return 0
 }
 
+func (x *Attach) GetIsPulled() bool {
+	if x != nil {
+		return x.IsPulled
+	}
+	return false
+}
+
+// Used only between nodes. A request to lease ready messages from one partition at once. A `PullStatus` answers it.
+type Take struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The maximum number of messages.
+	Count uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// Whether the client holds nothing in any partition, so that it can take a message that needs isolation.
+	IsIdle        bool `protobuf:"varint,2,opt,name=is_idle,json=isIdle,proto3" json:"is_idle,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Take) Reset() {
+	*x = Take{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Take) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Take) ProtoMessage() {}
+
+func (x *Take) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Take.ProtoReflect.Descriptor instead.
+func (*Take) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Take) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Take) GetIsIdle() bool {
+	if x != nil {
+		return x.IsIdle
+	}
+	return false
+}
+
+// Used only between nodes. The state of a consumer in one partition, in order with its deliveries.
+type PullStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of leases that the consumer holds. If it is unset, only `has_ready` is meaningful.
+	Held *uint32 `protobuf:"varint,1,opt,name=held,proto3,oneof" json:"held,omitempty"`
+	// Whether one of those leases needs isolation.
+	IsIsolated bool `protobuf:"varint,2,opt,name=is_isolated,json=isIsolated,proto3" json:"is_isolated,omitempty"`
+	// Whether this follows the deliveries of a `Take`.
+	AnswersTake bool `protobuf:"varint,3,opt,name=answers_take,json=answersTake,proto3" json:"answers_take,omitempty"`
+	// Whether messages are ready. If not, another status announces the next one.
+	HasReady bool `protobuf:"varint,4,opt,name=has_ready,json=hasReady,proto3" json:"has_ready,omitempty"`
+	// Whether a message waits for a client that holds nothing.
+	HasSuspect    bool `protobuf:"varint,5,opt,name=has_suspect,json=hasSuspect,proto3" json:"has_suspect,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PullStatus) Reset() {
+	*x = PullStatus{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PullStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PullStatus) ProtoMessage() {}
+
+func (x *PullStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PullStatus.ProtoReflect.Descriptor instead.
+func (*PullStatus) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *PullStatus) GetHeld() uint32 {
+	if x != nil && x.Held != nil {
+		return *x.Held
+	}
+	return 0
+}
+
+func (x *PullStatus) GetIsIsolated() bool {
+	if x != nil {
+		return x.IsIsolated
+	}
+	return false
+}
+
+func (x *PullStatus) GetAnswersTake() bool {
+	if x != nil {
+		return x.AnswersTake
+	}
+	return false
+}
+
+func (x *PullStatus) GetHasReady() bool {
+	if x != nil {
+		return x.HasReady
+	}
+	return false
+}
+
+func (x *PullStatus) GetHasSuspect() bool {
+	if x != nil {
+		return x.HasSuspect
+	}
+	return false
+}
+
 // A request for more messages in on-demand mode. It has no effect outside that mode.
 //
 // Each delivery uses one unit of demand and also needs credit. Settling a lease does not restore demand. Attaching and
@@ -1659,7 +1822,7 @@ type Demand struct {
 
 func (x *Demand) Reset() {
 	*x = Demand{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[12]
+	mi := &file_dwell_v1_messages_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1671,7 +1834,7 @@ func (x *Demand) String() string {
 func (*Demand) ProtoMessage() {}
 
 func (x *Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[12]
+	mi := &file_dwell_v1_messages_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1684,7 +1847,7 @@ func (x *Demand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Demand.ProtoReflect.Descriptor instead.
 func (*Demand) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{12}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Demand) GetCount() uint32 {
@@ -1707,7 +1870,7 @@ type SettleAck struct {
 
 func (x *SettleAck) Reset() {
 	*x = SettleAck{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	mi := &file_dwell_v1_messages_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1719,7 +1882,7 @@ func (x *SettleAck) String() string {
 func (*SettleAck) ProtoMessage() {}
 
 func (x *SettleAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	mi := &file_dwell_v1_messages_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1732,7 +1895,7 @@ func (x *SettleAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleAck.ProtoReflect.Descriptor instead.
 func (*SettleAck) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SettleAck) GetRequestId() uint64 {
@@ -1793,7 +1956,7 @@ type SettleNack struct {
 
 func (x *SettleNack) Reset() {
 	*x = SettleNack{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[14]
+	mi := &file_dwell_v1_messages_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1968,7 @@ func (x *SettleNack) String() string {
 func (*SettleNack) ProtoMessage() {}
 
 func (x *SettleNack) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[14]
+	mi := &file_dwell_v1_messages_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +1981,7 @@ func (x *SettleNack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleNack.ProtoReflect.Descriptor instead.
 func (*SettleNack) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SettleNack) GetRequestId() uint64 {
@@ -1921,7 +2084,7 @@ type SettleExtend struct {
 
 func (x *SettleExtend) Reset() {
 	*x = SettleExtend{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[15]
+	mi := &file_dwell_v1_messages_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1933,7 +2096,7 @@ func (x *SettleExtend) String() string {
 func (*SettleExtend) ProtoMessage() {}
 
 func (x *SettleExtend) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[15]
+	mi := &file_dwell_v1_messages_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1946,7 +2109,7 @@ func (x *SettleExtend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleExtend.ProtoReflect.Descriptor instead.
 func (*SettleExtend) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SettleExtend) GetRequestId() uint64 {
@@ -1993,7 +2156,7 @@ type SetCredit struct {
 
 func (x *SetCredit) Reset() {
 	*x = SetCredit{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[16]
+	mi := &file_dwell_v1_messages_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2168,7 @@ func (x *SetCredit) String() string {
 func (*SetCredit) ProtoMessage() {}
 
 func (x *SetCredit) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[16]
+	mi := &file_dwell_v1_messages_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2181,7 @@ func (x *SetCredit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCredit.ProtoReflect.Descriptor instead.
 func (*SetCredit) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetCredit) GetCredit() uint32 {
@@ -2059,7 +2222,7 @@ type CloseConsumer struct {
 
 func (x *CloseConsumer) Reset() {
 	*x = CloseConsumer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[17]
+	mi := &file_dwell_v1_messages_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2234,7 @@ func (x *CloseConsumer) String() string {
 func (*CloseConsumer) ProtoMessage() {}
 
 func (x *CloseConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[17]
+	mi := &file_dwell_v1_messages_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2247,7 @@ func (x *CloseConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConsumer.ProtoReflect.Descriptor instead.
 func (*CloseConsumer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{19}
 }
 
 // A request to disconnect a consumer from the stream. The consumer keeps its leases until its session times out. The
@@ -2097,7 +2260,7 @@ type DetachConsumer struct {
 
 func (x *DetachConsumer) Reset() {
 	*x = DetachConsumer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[18]
+	mi := &file_dwell_v1_messages_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2272,7 @@ func (x *DetachConsumer) String() string {
 func (*DetachConsumer) ProtoMessage() {}
 
 func (x *DetachConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[18]
+	mi := &file_dwell_v1_messages_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2285,7 @@ func (x *DetachConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetachConsumer.ProtoReflect.Descriptor instead.
 func (*DetachConsumer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{20}
 }
 
 // Response message for `Messages.Consume`.
@@ -2139,6 +2302,7 @@ type ConsumeResponse struct {
 	//	*ConsumeResponse_Heartbeat
 	//	*ConsumeResponse_Revoked
 	//	*ConsumeResponse_FlowChanged
+	//	*ConsumeResponse_Pulled
 	Response isConsumeResponse_Response `protobuf_oneof:"response"`
 	// Identifies the consumer that this response applies to. Matches `ConsumeRequest.consumer`.
 	Consumer      uint32 `protobuf:"varint,4,opt,name=consumer,proto3" json:"consumer,omitempty"`
@@ -2148,7 +2312,7 @@ type ConsumeResponse struct {
 
 func (x *ConsumeResponse) Reset() {
 	*x = ConsumeResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[19]
+	mi := &file_dwell_v1_messages_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2324,7 @@ func (x *ConsumeResponse) String() string {
 func (*ConsumeResponse) ProtoMessage() {}
 
 func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[19]
+	mi := &file_dwell_v1_messages_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2337,7 @@ func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeResponse.ProtoReflect.Descriptor instead.
 func (*ConsumeResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ConsumeResponse) GetResponse() isConsumeResponse_Response {
@@ -2246,6 +2410,15 @@ func (x *ConsumeResponse) GetFlowChanged() *FlowChanged {
 	return nil
 }
 
+func (x *ConsumeResponse) GetPulled() *PullStatus {
+	if x != nil {
+		if x, ok := x.Response.(*ConsumeResponse_Pulled); ok {
+			return x.Pulled
+		}
+	}
+	return nil
+}
+
 func (x *ConsumeResponse) GetConsumer() uint32 {
 	if x != nil {
 		return x.Consumer
@@ -2292,6 +2465,11 @@ type ConsumeResponse_FlowChanged struct {
 	FlowChanged *FlowChanged `protobuf:"bytes,8,opt,name=flow_changed,json=flowChanged,proto3,oneof"`
 }
 
+type ConsumeResponse_Pulled struct {
+	// Used only between nodes.
+	Pulled *PullStatus `protobuf:"bytes,9,opt,name=pulled,proto3,oneof"`
+}
+
 func (*ConsumeResponse_Attached) isConsumeResponse_Response() {}
 
 func (*ConsumeResponse_Deliveries) isConsumeResponse_Response() {}
@@ -2306,6 +2484,8 @@ func (*ConsumeResponse_Revoked) isConsumeResponse_Response() {}
 
 func (*ConsumeResponse_FlowChanged) isConsumeResponse_Response() {}
 
+func (*ConsumeResponse_Pulled) isConsumeResponse_Response() {}
+
 // A keepalive for the whole stream, sent after one second without other responses, and before a large response. A
 // client that receives no response for ten seconds can assume that the node has failed, unless a large response was
 // announced. It can then reattach on another node and keep its leases.
@@ -2319,7 +2499,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[20]
+	mi := &file_dwell_v1_messages_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2511,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[20]
+	mi := &file_dwell_v1_messages_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2524,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{20}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Heartbeat) GetPrecedesLargeResponse() bool {
@@ -2366,7 +2546,7 @@ type ConsumerEnded struct {
 
 func (x *ConsumerEnded) Reset() {
 	*x = ConsumerEnded{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[21]
+	mi := &file_dwell_v1_messages_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2378,7 +2558,7 @@ func (x *ConsumerEnded) String() string {
 func (*ConsumerEnded) ProtoMessage() {}
 
 func (x *ConsumerEnded) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[21]
+	mi := &file_dwell_v1_messages_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2571,7 @@ func (x *ConsumerEnded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEnded.ProtoReflect.Descriptor instead.
 func (*ConsumerEnded) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{21}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ConsumerEnded) GetFailure() *Failure {
@@ -2418,7 +2598,7 @@ type Attached struct {
 
 func (x *Attached) Reset() {
 	*x = Attached{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[22]
+	mi := &file_dwell_v1_messages_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2610,7 @@ func (x *Attached) String() string {
 func (*Attached) ProtoMessage() {}
 
 func (x *Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[22]
+	mi := &file_dwell_v1_messages_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2623,7 @@ func (x *Attached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attached.ProtoReflect.Descriptor instead.
 func (*Attached) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{22}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Attached) GetConsumerId() string {
@@ -2491,7 +2671,7 @@ type Revoked struct {
 
 func (x *Revoked) Reset() {
 	*x = Revoked{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[23]
+	mi := &file_dwell_v1_messages_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2503,7 +2683,7 @@ func (x *Revoked) String() string {
 func (*Revoked) ProtoMessage() {}
 
 func (x *Revoked) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[23]
+	mi := &file_dwell_v1_messages_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2516,7 +2696,7 @@ func (x *Revoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revoked.ProtoReflect.Descriptor instead.
 func (*Revoked) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{23}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Revoked) GetLeases() []*Lease {
@@ -2545,7 +2725,7 @@ type FlowChanged struct {
 
 func (x *FlowChanged) Reset() {
 	*x = FlowChanged{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[24]
+	mi := &file_dwell_v1_messages_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2737,7 @@ func (x *FlowChanged) String() string {
 func (*FlowChanged) ProtoMessage() {}
 
 func (x *FlowChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[24]
+	mi := &file_dwell_v1_messages_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2750,7 @@ func (x *FlowChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowChanged.ProtoReflect.Descriptor instead.
 func (*FlowChanged) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FlowChanged) GetOnDemand() bool {
@@ -2591,7 +2771,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[25]
+	mi := &file_dwell_v1_messages_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2603,7 +2783,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[25]
+	mi := &file_dwell_v1_messages_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2616,7 +2796,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Deliveries) GetDeliveries() []*Delivery {
@@ -2641,7 +2821,7 @@ type Settled struct {
 
 func (x *Settled) Reset() {
 	*x = Settled{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[26]
+	mi := &file_dwell_v1_messages_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2653,7 +2833,7 @@ func (x *Settled) String() string {
 func (*Settled) ProtoMessage() {}
 
 func (x *Settled) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[26]
+	mi := &file_dwell_v1_messages_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2666,7 +2846,7 @@ func (x *Settled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settled.ProtoReflect.Descriptor instead.
 func (*Settled) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Settled) GetRequestId() uint64 {
@@ -2708,7 +2888,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[27]
+	mi := &file_dwell_v1_messages_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +2900,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[27]
+	mi := &file_dwell_v1_messages_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +2913,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{27}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReceiveRequest) GetQueue() string {
@@ -2775,7 +2955,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[28]
+	mi := &file_dwell_v1_messages_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2787,7 +2967,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[28]
+	mi := &file_dwell_v1_messages_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2800,7 +2980,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{28}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReceiveResponse) GetDeliveries() []*Delivery {
@@ -2823,7 +3003,7 @@ type AckRequest struct {
 
 func (x *AckRequest) Reset() {
 	*x = AckRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[29]
+	mi := &file_dwell_v1_messages_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2835,7 +3015,7 @@ func (x *AckRequest) String() string {
 func (*AckRequest) ProtoMessage() {}
 
 func (x *AckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[29]
+	mi := &file_dwell_v1_messages_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2848,7 +3028,7 @@ func (x *AckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckRequest.ProtoReflect.Descriptor instead.
 func (*AckRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{29}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AckRequest) GetQueue() string {
@@ -2876,7 +3056,7 @@ type AckResponse struct {
 
 func (x *AckResponse) Reset() {
 	*x = AckResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[30]
+	mi := &file_dwell_v1_messages_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2888,7 +3068,7 @@ func (x *AckResponse) String() string {
 func (*AckResponse) ProtoMessage() {}
 
 func (x *AckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[30]
+	mi := &file_dwell_v1_messages_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2901,7 +3081,7 @@ func (x *AckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckResponse.ProtoReflect.Descriptor instead.
 func (*AckResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{30}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AckResponse) GetLost() []*Lease {
@@ -2955,7 +3135,7 @@ type NackRequest struct {
 
 func (x *NackRequest) Reset() {
 	*x = NackRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[31]
+	mi := &file_dwell_v1_messages_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2967,7 +3147,7 @@ func (x *NackRequest) String() string {
 func (*NackRequest) ProtoMessage() {}
 
 func (x *NackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[31]
+	mi := &file_dwell_v1_messages_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3160,7 @@ func (x *NackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NackRequest.ProtoReflect.Descriptor instead.
 func (*NackRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{31}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NackRequest) GetQueue() string {
@@ -3078,7 +3258,7 @@ type NackResponse struct {
 
 func (x *NackResponse) Reset() {
 	*x = NackResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[32]
+	mi := &file_dwell_v1_messages_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3270,7 @@ func (x *NackResponse) String() string {
 func (*NackResponse) ProtoMessage() {}
 
 func (x *NackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[32]
+	mi := &file_dwell_v1_messages_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3283,7 @@ func (x *NackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NackResponse.ProtoReflect.Descriptor instead.
 func (*NackResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{32}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NackResponse) GetLost() []*Lease {
@@ -3129,7 +3309,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[33]
+	mi := &file_dwell_v1_messages_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3141,7 +3321,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[33]
+	mi := &file_dwell_v1_messages_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3154,7 +3334,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{33}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExtendRequest) GetQueue() string {
@@ -3189,7 +3369,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[34]
+	mi := &file_dwell_v1_messages_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3381,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[34]
+	mi := &file_dwell_v1_messages_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3394,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{34}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExtendResponse) GetLost() []*Lease {
@@ -3235,7 +3415,7 @@ type GetProducerRequest struct {
 
 func (x *GetProducerRequest) Reset() {
 	*x = GetProducerRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[35]
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +3427,7 @@ func (x *GetProducerRequest) String() string {
 func (*GetProducerRequest) ProtoMessage() {}
 
 func (x *GetProducerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[35]
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +3440,7 @@ func (x *GetProducerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProducerRequest.ProtoReflect.Descriptor instead.
 func (*GetProducerRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{35}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetProducerRequest) GetProducerId() string {
@@ -3290,7 +3470,7 @@ type GetProducerResponse struct {
 
 func (x *GetProducerResponse) Reset() {
 	*x = GetProducerResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[36]
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3482,7 @@ func (x *GetProducerResponse) String() string {
 func (*GetProducerResponse) ProtoMessage() {}
 
 func (x *GetProducerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[36]
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3495,7 @@ func (x *GetProducerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProducerResponse.ProtoReflect.Descriptor instead.
 func (*GetProducerResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{36}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetProducerResponse) GetNextSequence() uint64 {
@@ -3362,7 +3542,7 @@ type ListProducersRequest struct {
 
 func (x *ListProducersRequest) Reset() {
 	*x = ListProducersRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3554,7 @@ func (x *ListProducersRequest) String() string {
 func (*ListProducersRequest) ProtoMessage() {}
 
 func (x *ListProducersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3567,7 @@ func (x *ListProducersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProducersRequest.ProtoReflect.Descriptor instead.
 func (*ListProducersRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
 }
 
 // Response message for `Messages.ListProducers`.
@@ -3401,7 +3581,7 @@ type ListProducersResponse struct {
 
 func (x *ListProducersResponse) Reset() {
 	*x = ListProducersResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3413,7 +3593,7 @@ func (x *ListProducersResponse) String() string {
 func (*ListProducersResponse) ProtoMessage() {}
 
 func (x *ListProducersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3426,7 +3606,7 @@ func (x *ListProducersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProducersResponse.ProtoReflect.Descriptor instead.
 func (*ListProducersResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListProducersResponse) GetProducers() []*DurableProducer {
@@ -3455,7 +3635,7 @@ type DurableProducer struct {
 
 func (x *DurableProducer) Reset() {
 	*x = DurableProducer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3467,7 +3647,7 @@ func (x *DurableProducer) String() string {
 func (*DurableProducer) ProtoMessage() {}
 
 func (x *DurableProducer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3480,7 +3660,7 @@ func (x *DurableProducer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DurableProducer.ProtoReflect.Descriptor instead.
 func (*DurableProducer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DurableProducer) GetProducerId() string {
@@ -3531,7 +3711,7 @@ type DeleteProducerRequest struct {
 
 func (x *DeleteProducerRequest) Reset() {
 	*x = DeleteProducerRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3543,7 +3723,7 @@ func (x *DeleteProducerRequest) String() string {
 func (*DeleteProducerRequest) ProtoMessage() {}
 
 func (x *DeleteProducerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3556,7 +3736,7 @@ func (x *DeleteProducerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteProducerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteProducerRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteProducerRequest) GetProducerId() string {
@@ -3582,7 +3762,7 @@ type DeleteProducerResponse struct {
 
 func (x *DeleteProducerResponse) Reset() {
 	*x = DeleteProducerResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3774,7 @@ func (x *DeleteProducerResponse) String() string {
 func (*DeleteProducerResponse) ProtoMessage() {}
 
 func (x *DeleteProducerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3787,7 @@ func (x *DeleteProducerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteProducerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteProducerResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{43}
 }
 
 // Request message for `Messages.GetQueueCounts`.
@@ -3621,7 +3801,7 @@ type GetQueueCountsRequest struct {
 
 func (x *GetQueueCountsRequest) Reset() {
 	*x = GetQueueCountsRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3813,7 @@ func (x *GetQueueCountsRequest) String() string {
 func (*GetQueueCountsRequest) ProtoMessage() {}
 
 func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +3826,7 @@ func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetQueueCountsRequest) GetQueue() string {
@@ -3667,7 +3847,7 @@ type GetQueueCountsResponse struct {
 
 func (x *GetQueueCountsResponse) Reset() {
 	*x = GetQueueCountsResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[43]
+	mi := &file_dwell_v1_messages_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3679,7 +3859,7 @@ func (x *GetQueueCountsResponse) String() string {
 func (*GetQueueCountsResponse) ProtoMessage() {}
 
 func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[43]
+	mi := &file_dwell_v1_messages_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3692,7 +3872,7 @@ func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{43}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetQueueCountsResponse) GetCounts() *QueueCounts {
@@ -3724,7 +3904,7 @@ type QueueCounts struct {
 
 func (x *QueueCounts) Reset() {
 	*x = QueueCounts{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[44]
+	mi := &file_dwell_v1_messages_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3736,7 +3916,7 @@ func (x *QueueCounts) String() string {
 func (*QueueCounts) ProtoMessage() {}
 
 func (x *QueueCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[44]
+	mi := &file_dwell_v1_messages_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3749,7 +3929,7 @@ func (x *QueueCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCounts.ProtoReflect.Descriptor instead.
 func (*QueueCounts) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{44}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *QueueCounts) GetScheduled() uint64 {
@@ -3807,7 +3987,7 @@ type QueueLeases struct {
 
 func (x *QueueLeases) Reset() {
 	*x = QueueLeases{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[45]
+	mi := &file_dwell_v1_messages_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3819,7 +3999,7 @@ func (x *QueueLeases) String() string {
 func (*QueueLeases) ProtoMessage() {}
 
 func (x *QueueLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[45]
+	mi := &file_dwell_v1_messages_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3832,7 +4012,7 @@ func (x *QueueLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLeases.ProtoReflect.Descriptor instead.
 func (*QueueLeases) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{45}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QueueLeases) GetQueue() string {
@@ -3865,7 +4045,7 @@ type TransactRequest struct {
 
 func (x *TransactRequest) Reset() {
 	*x = TransactRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[46]
+	mi := &file_dwell_v1_messages_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3877,7 +4057,7 @@ func (x *TransactRequest) String() string {
 func (*TransactRequest) ProtoMessage() {}
 
 func (x *TransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[46]
+	mi := &file_dwell_v1_messages_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3890,7 +4070,7 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{46}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TransactRequest) GetAcks() []*QueueLeases {
@@ -3925,7 +4105,7 @@ type TransactResponse struct {
 
 func (x *TransactResponse) Reset() {
 	*x = TransactResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[47]
+	mi := &file_dwell_v1_messages_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4117,7 @@ func (x *TransactResponse) String() string {
 func (*TransactResponse) ProtoMessage() {}
 
 func (x *TransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[47]
+	mi := &file_dwell_v1_messages_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4130,7 @@ func (x *TransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
 func (*TransactResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{47}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TransactResponse) GetResults() []*PublishResult {
@@ -4031,7 +4211,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x129\n" +
 	"\tconfirmed\x18\x02 \x01(\v2\x19.dwell.v1.PublishResponseH\x00R\tconfirmed\x12-\n" +
 	"\arefused\x18\x03 \x01(\v2\x11.dwell.v1.FailureH\x00R\arefusedB\t\n" +
-	"\aoutcome\"\xd5\x03\n" +
+	"\aoutcome\"\xfb\x03\n" +
 	"\x0eConsumeRequest\x12*\n" +
 	"\x06attach\x18\x01 \x01(\v2\x10.dwell.v1.AttachH\x00R\x06attach\x12'\n" +
 	"\x03ack\x18\x02 \x01(\v2\x13.dwell.v1.SettleAckH\x00R\x03ack\x12*\n" +
@@ -4041,12 +4221,13 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05close\x18\x06 \x01(\v2\x17.dwell.v1.CloseConsumerH\x00R\x05close\x122\n" +
 	"\x06detach\x18\b \x01(\v2\x18.dwell.v1.DetachConsumerH\x00R\x06detach\x12*\n" +
 	"\x06demand\x18\n" +
-	" \x01(\v2\x10.dwell.v1.DemandH\x00R\x06demand\x12\x1a\n" +
+	" \x01(\v2\x10.dwell.v1.DemandH\x00R\x06demand\x12$\n" +
+	"\x04take\x18\v \x01(\v2\x0e.dwell.v1.TakeH\x00R\x04take\x12\x1a\n" +
 	"\bconsumer\x18\a \x01(\rR\bconsumer\x12\x1d\n" +
 	"\astarted\x18\t \x01(\x04H\x01R\astarted\x88\x01\x01B\t\n" +
 	"\arequestB\n" +
 	"\n" +
-	"\b_started\"\xc5\x04\n" +
+	"\b_started\"\xe2\x04\n" +
 	"\x06Attach\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1f\n" +
 	"\vconsumer_id\x18\x03 \x01(\tR\n" +
@@ -4067,8 +4248,22 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"instanceId\x12\x16\n" +
 	"\x06worker\x18\x11 \x01(\tR\x06worker\x12%\n" +
 	"\x0eclient_address\x18\x12 \x01(\tR\rclientAddress\x12\x1e\n" +
-	"\bqueue_id\x18\x13 \x01(\x04H\x00R\aqueueId\x88\x01\x01B\v\n" +
-	"\t_queue_idJ\x04\b\x01\x10\x02J\x04\b\v\x10\f\"\x1e\n" +
+	"\bqueue_id\x18\x13 \x01(\x04H\x00R\aqueueId\x88\x01\x01\x12\x1b\n" +
+	"\tis_pulled\x18\x14 \x01(\bR\bisPulledB\v\n" +
+	"\t_queue_idJ\x04\b\x01\x10\x02J\x04\b\v\x10\f\"5\n" +
+	"\x04Take\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
+	"\ais_idle\x18\x02 \x01(\bR\x06isIdle\"\xb0\x01\n" +
+	"\n" +
+	"PullStatus\x12\x17\n" +
+	"\x04held\x18\x01 \x01(\rH\x00R\x04held\x88\x01\x01\x12\x1f\n" +
+	"\vis_isolated\x18\x02 \x01(\bR\n" +
+	"isIsolated\x12!\n" +
+	"\fanswers_take\x18\x03 \x01(\bR\vanswersTake\x12\x1b\n" +
+	"\thas_ready\x18\x04 \x01(\bR\bhasReady\x12\x1f\n" +
+	"\vhas_suspect\x18\x05 \x01(\bR\n" +
+	"hasSuspectB\a\n" +
+	"\x05_held\"\x1e\n" +
 	"\x06Demand\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\"S\n" +
 	"\tSettleAck\x12\x1d\n" +
@@ -4105,7 +4300,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\x12!\n" +
 	"\fextra_credit\x18\x04 \x01(\rR\vextraCredit\"\x0f\n" +
 	"\rCloseConsumer\"\x10\n" +
-	"\x0eDetachConsumer\"\xa3\x03\n" +
+	"\x0eDetachConsumer\"\xd3\x03\n" +
 	"\x0fConsumeResponse\x120\n" +
 	"\battached\x18\x01 \x01(\v2\x12.dwell.v1.AttachedH\x00R\battached\x126\n" +
 	"\n" +
@@ -4115,7 +4310,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x05ended\x18\x05 \x01(\v2\x17.dwell.v1.ConsumerEndedH\x00R\x05ended\x123\n" +
 	"\theartbeat\x18\x06 \x01(\v2\x13.dwell.v1.HeartbeatH\x00R\theartbeat\x12-\n" +
 	"\arevoked\x18\a \x01(\v2\x11.dwell.v1.RevokedH\x00R\arevoked\x12:\n" +
-	"\fflow_changed\x18\b \x01(\v2\x15.dwell.v1.FlowChangedH\x00R\vflowChanged\x12\x1a\n" +
+	"\fflow_changed\x18\b \x01(\v2\x15.dwell.v1.FlowChangedH\x00R\vflowChanged\x12.\n" +
+	"\x06pulled\x18\t \x01(\v2\x14.dwell.v1.PullStatusH\x00R\x06pulled\x12\x1a\n" +
 	"\bconsumer\x18\x04 \x01(\rR\bconsumerB\n" +
 	"\n" +
 	"\bresponse\"C\n" +
@@ -4288,7 +4484,7 @@ func file_dwell_v1_messages_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_messages_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_dwell_v1_messages_proto_goTypes = []any{
 	(ConflictAction)(0),            // 0: dwell.v1.ConflictAction
 	(ConflictOutcome)(0),           // 1: dwell.v1.ConflictOutcome
@@ -4307,140 +4503,144 @@ var file_dwell_v1_messages_proto_goTypes = []any{
 	(*PublishStreamResponse)(nil),  // 14: dwell.v1.PublishStreamResponse
 	(*ConsumeRequest)(nil),         // 15: dwell.v1.ConsumeRequest
 	(*Attach)(nil),                 // 16: dwell.v1.Attach
-	(*Demand)(nil),                 // 17: dwell.v1.Demand
-	(*SettleAck)(nil),              // 18: dwell.v1.SettleAck
-	(*SettleNack)(nil),             // 19: dwell.v1.SettleNack
-	(*SettleExtend)(nil),           // 20: dwell.v1.SettleExtend
-	(*SetCredit)(nil),              // 21: dwell.v1.SetCredit
-	(*CloseConsumer)(nil),          // 22: dwell.v1.CloseConsumer
-	(*DetachConsumer)(nil),         // 23: dwell.v1.DetachConsumer
-	(*ConsumeResponse)(nil),        // 24: dwell.v1.ConsumeResponse
-	(*Heartbeat)(nil),              // 25: dwell.v1.Heartbeat
-	(*ConsumerEnded)(nil),          // 26: dwell.v1.ConsumerEnded
-	(*Attached)(nil),               // 27: dwell.v1.Attached
-	(*Revoked)(nil),                // 28: dwell.v1.Revoked
-	(*FlowChanged)(nil),            // 29: dwell.v1.FlowChanged
-	(*Deliveries)(nil),             // 30: dwell.v1.Deliveries
-	(*Settled)(nil),                // 31: dwell.v1.Settled
-	(*ReceiveRequest)(nil),         // 32: dwell.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),        // 33: dwell.v1.ReceiveResponse
-	(*AckRequest)(nil),             // 34: dwell.v1.AckRequest
-	(*AckResponse)(nil),            // 35: dwell.v1.AckResponse
-	(*NackRequest)(nil),            // 36: dwell.v1.NackRequest
-	(*NackResponse)(nil),           // 37: dwell.v1.NackResponse
-	(*ExtendRequest)(nil),          // 38: dwell.v1.ExtendRequest
-	(*ExtendResponse)(nil),         // 39: dwell.v1.ExtendResponse
-	(*GetProducerRequest)(nil),     // 40: dwell.v1.GetProducerRequest
-	(*GetProducerResponse)(nil),    // 41: dwell.v1.GetProducerResponse
-	(*ListProducersRequest)(nil),   // 42: dwell.v1.ListProducersRequest
-	(*ListProducersResponse)(nil),  // 43: dwell.v1.ListProducersResponse
-	(*DurableProducer)(nil),        // 44: dwell.v1.DurableProducer
-	(*DeleteProducerRequest)(nil),  // 45: dwell.v1.DeleteProducerRequest
-	(*DeleteProducerResponse)(nil), // 46: dwell.v1.DeleteProducerResponse
-	(*GetQueueCountsRequest)(nil),  // 47: dwell.v1.GetQueueCountsRequest
-	(*GetQueueCountsResponse)(nil), // 48: dwell.v1.GetQueueCountsResponse
-	(*QueueCounts)(nil),            // 49: dwell.v1.QueueCounts
-	(*QueueLeases)(nil),            // 50: dwell.v1.QueueLeases
-	(*TransactRequest)(nil),        // 51: dwell.v1.TransactRequest
-	(*TransactResponse)(nil),       // 52: dwell.v1.TransactResponse
-	(*Message)(nil),                // 53: dwell.v1.Message
-	(*Timing)(nil),                 // 54: dwell.v1.Timing
-	(*CalendarTiming)(nil),         // 55: dwell.v1.CalendarTiming
-	(*Handle)(nil),                 // 56: dwell.v1.Handle
-	(*Failure)(nil),                // 57: dwell.v1.Failure
-	(*Lease)(nil),                  // 58: dwell.v1.Lease
-	(*Delivery)(nil),               // 59: dwell.v1.Delivery
+	(*Take)(nil),                   // 17: dwell.v1.Take
+	(*PullStatus)(nil),             // 18: dwell.v1.PullStatus
+	(*Demand)(nil),                 // 19: dwell.v1.Demand
+	(*SettleAck)(nil),              // 20: dwell.v1.SettleAck
+	(*SettleNack)(nil),             // 21: dwell.v1.SettleNack
+	(*SettleExtend)(nil),           // 22: dwell.v1.SettleExtend
+	(*SetCredit)(nil),              // 23: dwell.v1.SetCredit
+	(*CloseConsumer)(nil),          // 24: dwell.v1.CloseConsumer
+	(*DetachConsumer)(nil),         // 25: dwell.v1.DetachConsumer
+	(*ConsumeResponse)(nil),        // 26: dwell.v1.ConsumeResponse
+	(*Heartbeat)(nil),              // 27: dwell.v1.Heartbeat
+	(*ConsumerEnded)(nil),          // 28: dwell.v1.ConsumerEnded
+	(*Attached)(nil),               // 29: dwell.v1.Attached
+	(*Revoked)(nil),                // 30: dwell.v1.Revoked
+	(*FlowChanged)(nil),            // 31: dwell.v1.FlowChanged
+	(*Deliveries)(nil),             // 32: dwell.v1.Deliveries
+	(*Settled)(nil),                // 33: dwell.v1.Settled
+	(*ReceiveRequest)(nil),         // 34: dwell.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),        // 35: dwell.v1.ReceiveResponse
+	(*AckRequest)(nil),             // 36: dwell.v1.AckRequest
+	(*AckResponse)(nil),            // 37: dwell.v1.AckResponse
+	(*NackRequest)(nil),            // 38: dwell.v1.NackRequest
+	(*NackResponse)(nil),           // 39: dwell.v1.NackResponse
+	(*ExtendRequest)(nil),          // 40: dwell.v1.ExtendRequest
+	(*ExtendResponse)(nil),         // 41: dwell.v1.ExtendResponse
+	(*GetProducerRequest)(nil),     // 42: dwell.v1.GetProducerRequest
+	(*GetProducerResponse)(nil),    // 43: dwell.v1.GetProducerResponse
+	(*ListProducersRequest)(nil),   // 44: dwell.v1.ListProducersRequest
+	(*ListProducersResponse)(nil),  // 45: dwell.v1.ListProducersResponse
+	(*DurableProducer)(nil),        // 46: dwell.v1.DurableProducer
+	(*DeleteProducerRequest)(nil),  // 47: dwell.v1.DeleteProducerRequest
+	(*DeleteProducerResponse)(nil), // 48: dwell.v1.DeleteProducerResponse
+	(*GetQueueCountsRequest)(nil),  // 49: dwell.v1.GetQueueCountsRequest
+	(*GetQueueCountsResponse)(nil), // 50: dwell.v1.GetQueueCountsResponse
+	(*QueueCounts)(nil),            // 51: dwell.v1.QueueCounts
+	(*QueueLeases)(nil),            // 52: dwell.v1.QueueLeases
+	(*TransactRequest)(nil),        // 53: dwell.v1.TransactRequest
+	(*TransactResponse)(nil),       // 54: dwell.v1.TransactResponse
+	(*Message)(nil),                // 55: dwell.v1.Message
+	(*Timing)(nil),                 // 56: dwell.v1.Timing
+	(*CalendarTiming)(nil),         // 57: dwell.v1.CalendarTiming
+	(*Handle)(nil),                 // 58: dwell.v1.Handle
+	(*Failure)(nil),                // 59: dwell.v1.Failure
+	(*Lease)(nil),                  // 60: dwell.v1.Lease
+	(*Delivery)(nil),               // 61: dwell.v1.Delivery
 }
 var file_dwell_v1_messages_proto_depIdxs = []int32{
-	53, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
-	54, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
+	55, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
+	56, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
 	6,  // 2: dwell.v1.PublishMessage.on_conflict:type_name -> dwell.v1.OnConflict
-	55, // 3: dwell.v1.PublishMessage.calendar:type_name -> dwell.v1.CalendarTiming
+	57, // 3: dwell.v1.PublishMessage.calendar:type_name -> dwell.v1.CalendarTiming
 	0,  // 4: dwell.v1.OnConflict.action:type_name -> dwell.v1.ConflictAction
 	1,  // 5: dwell.v1.ConflictResult.outcome:type_name -> dwell.v1.ConflictOutcome
 	5,  // 6: dwell.v1.PublishRequest.messages:type_name -> dwell.v1.PublishMessage
 	8,  // 7: dwell.v1.PublishRequest.producer:type_name -> dwell.v1.ProducerSequence
-	56, // 8: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
+	58, // 8: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
 	3,  // 9: dwell.v1.PublishResult.outcome:type_name -> dwell.v1.PublishOutcome
 	11, // 10: dwell.v1.PublishResult.additional:type_name -> dwell.v1.PublishCopy
 	2,  // 11: dwell.v1.PublishResult.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 12: dwell.v1.PublishResult.conflict:type_name -> dwell.v1.ConflictResult
-	56, // 13: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
+	58, // 13: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
 	2,  // 14: dwell.v1.PublishCopy.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 15: dwell.v1.PublishCopy.conflict:type_name -> dwell.v1.ConflictResult
 	10, // 16: dwell.v1.PublishResponse.results:type_name -> dwell.v1.PublishResult
 	9,  // 17: dwell.v1.PublishStreamRequest.publish:type_name -> dwell.v1.PublishRequest
 	12, // 18: dwell.v1.PublishStreamResponse.confirmed:type_name -> dwell.v1.PublishResponse
-	57, // 19: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
+	59, // 19: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
 	16, // 20: dwell.v1.ConsumeRequest.attach:type_name -> dwell.v1.Attach
-	18, // 21: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
-	19, // 22: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
-	20, // 23: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
-	21, // 24: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
-	22, // 25: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
-	23, // 26: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
-	17, // 27: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
-	58, // 28: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
-	58, // 29: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
-	58, // 30: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
-	58, // 31: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
-	27, // 32: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
-	30, // 33: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
-	31, // 34: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
-	26, // 35: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
-	25, // 36: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
-	28, // 37: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
-	29, // 38: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
-	57, // 39: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
-	58, // 40: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
-	58, // 41: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
-	4,  // 42: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
-	59, // 43: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
-	58, // 44: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
-	57, // 45: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
-	59, // 46: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
-	58, // 47: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
-	58, // 48: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
-	58, // 49: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
-	58, // 50: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
-	58, // 51: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
-	58, // 52: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
-	44, // 53: dwell.v1.ListProducersResponse.producers:type_name -> dwell.v1.DurableProducer
-	49, // 54: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
-	58, // 55: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
-	50, // 56: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
-	5,  // 57: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
-	8,  // 58: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
-	10, // 59: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
-	9,  // 60: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
-	13, // 61: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
-	15, // 62: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
-	32, // 63: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
-	34, // 64: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
-	36, // 65: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
-	38, // 66: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
-	51, // 67: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
-	40, // 68: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
-	42, // 69: dwell.v1.Messages.ListProducers:input_type -> dwell.v1.ListProducersRequest
-	45, // 70: dwell.v1.Messages.DeleteProducer:input_type -> dwell.v1.DeleteProducerRequest
-	47, // 71: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
-	12, // 72: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
-	14, // 73: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
-	24, // 74: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
-	33, // 75: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
-	35, // 76: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
-	37, // 77: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
-	39, // 78: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
-	52, // 79: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
-	41, // 80: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
-	43, // 81: dwell.v1.Messages.ListProducers:output_type -> dwell.v1.ListProducersResponse
-	46, // 82: dwell.v1.Messages.DeleteProducer:output_type -> dwell.v1.DeleteProducerResponse
-	48, // 83: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
-	72, // [72:84] is the sub-list for method output_type
-	60, // [60:72] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	20, // 21: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
+	21, // 22: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
+	22, // 23: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
+	23, // 24: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
+	24, // 25: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
+	25, // 26: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
+	19, // 27: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
+	17, // 28: dwell.v1.ConsumeRequest.take:type_name -> dwell.v1.Take
+	60, // 29: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
+	60, // 30: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
+	60, // 31: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
+	60, // 32: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
+	29, // 33: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
+	32, // 34: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
+	33, // 35: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
+	28, // 36: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
+	27, // 37: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
+	30, // 38: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
+	31, // 39: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
+	18, // 40: dwell.v1.ConsumeResponse.pulled:type_name -> dwell.v1.PullStatus
+	59, // 41: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
+	60, // 42: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
+	60, // 43: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
+	4,  // 44: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
+	61, // 45: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
+	60, // 46: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
+	59, // 47: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
+	61, // 48: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
+	60, // 49: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
+	60, // 50: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
+	60, // 51: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
+	60, // 52: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
+	60, // 53: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
+	60, // 54: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
+	46, // 55: dwell.v1.ListProducersResponse.producers:type_name -> dwell.v1.DurableProducer
+	51, // 56: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
+	60, // 57: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
+	52, // 58: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
+	5,  // 59: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
+	8,  // 60: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
+	10, // 61: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
+	9,  // 62: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
+	13, // 63: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
+	15, // 64: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
+	34, // 65: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
+	36, // 66: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
+	38, // 67: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
+	40, // 68: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
+	53, // 69: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
+	42, // 70: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
+	44, // 71: dwell.v1.Messages.ListProducers:input_type -> dwell.v1.ListProducersRequest
+	47, // 72: dwell.v1.Messages.DeleteProducer:input_type -> dwell.v1.DeleteProducerRequest
+	49, // 73: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
+	12, // 74: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
+	14, // 75: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
+	26, // 76: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
+	35, // 77: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
+	37, // 78: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
+	39, // 79: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
+	41, // 80: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
+	54, // 81: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
+	43, // 82: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
+	45, // 83: dwell.v1.Messages.ListProducers:output_type -> dwell.v1.ListProducersResponse
+	48, // 84: dwell.v1.Messages.DeleteProducer:output_type -> dwell.v1.DeleteProducerResponse
+	50, // 85: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
+	74, // [74:86] is the sub-list for method output_type
+	62, // [62:74] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_messages_proto_init() }
@@ -4463,10 +4663,12 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeRequest_Close)(nil),
 		(*ConsumeRequest_Detach)(nil),
 		(*ConsumeRequest_Demand)(nil),
+		(*ConsumeRequest_Take)(nil),
 	}
 	file_dwell_v1_messages_proto_msgTypes[11].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[14].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[19].OneofWrappers = []any{
+	file_dwell_v1_messages_proto_msgTypes[13].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[16].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[21].OneofWrappers = []any{
 		(*ConsumeResponse_Attached)(nil),
 		(*ConsumeResponse_Deliveries)(nil),
 		(*ConsumeResponse_Settled)(nil),
@@ -4474,16 +4676,17 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeResponse_Heartbeat)(nil),
 		(*ConsumeResponse_Revoked)(nil),
 		(*ConsumeResponse_FlowChanged)(nil),
+		(*ConsumeResponse_Pulled)(nil),
 	}
-	file_dwell_v1_messages_proto_msgTypes[31].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[40].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[33].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[42].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_messages_proto_rawDesc), len(file_dwell_v1_messages_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   48,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

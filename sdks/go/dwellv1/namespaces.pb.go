@@ -135,8 +135,11 @@ type Namespace struct {
 	// True if the relay of an outbox is absent or has a problem, as last reported by the leader. It is false if
 	// `leader_id` is unset. See `Outboxes.ListOutboxes`.
 	HasUnhealthyOutbox bool `protobuf:"varint,15,opt,name=has_unhealthy_outbox,json=hasUnhealthyOutbox,proto3" json:"has_unhealthy_outbox,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The number of partitions of the namespace, or 0 if it has none. A list has an entry for each partition, whose name
+	// ends with `#` and its index.
+	Partitions    uint32 `protobuf:"varint,16,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Namespace) Reset() {
@@ -274,6 +277,13 @@ func (x *Namespace) GetHasUnhealthyOutbox() bool {
 	return false
 }
 
+func (x *Namespace) GetPartitions() uint32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return 0
+}
+
 // A change to the set of nodes that host a namespace.
 type Move struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -368,7 +378,9 @@ type CreateNamespaceRequest struct {
 	// Up to 16 zones in which replicas can be placed. If empty, all zones are allowed.
 	Zones []string `protobuf:"bytes,3,rep,name=zones,proto3" json:"zones,omitempty"`
 	// The resource limits.
-	Quotas        *Quotas `protobuf:"bytes,4,opt,name=quotas,proto3" json:"quotas,omitempty"`
+	Quotas *Quotas `protobuf:"bytes,4,opt,name=quotas,proto3" json:"quotas,omitempty"`
+	// Not ready for use. The number of partitions, from 2 to 64, or 0 for an ordinary namespace. It cannot be changed.
+	Partitions    uint32 `protobuf:"varint,5,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -429,6 +441,13 @@ func (x *CreateNamespaceRequest) GetQuotas() *Quotas {
 		return x.Quotas
 	}
 	return nil
+}
+
+func (x *CreateNamespaceRequest) GetPartitions() uint32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return 0
 }
 
 // Response message for `Namespaces.CreateNamespace` and `Namespaces.RestoreNamespace`.
@@ -1762,7 +1781,7 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\x06queues\x18\x01 \x01(\x04R\x06queues\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12 \n" +
-	"\vconnections\x18\x04 \x01(\x04R\vconnections\"\xd8\x03\n" +
+	"\vconnections\x18\x04 \x01(\x04R\vconnections\"\xf8\x03\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bgroup_id\x18\x02 \x01(\x04R\agroupId\x12\x1a\n" +
@@ -1779,7 +1798,10 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\fusage_hidden\x18\f \x01(\bR\vusageHidden\x12\x1a\n" +
 	"\bdeleting\x18\r \x01(\bR\bdeleting\x12\x16\n" +
 	"\x06paused\x18\x0e \x01(\bR\x06paused\x120\n" +
-	"\x14has_unhealthy_outbox\x18\x0f \x01(\bR\x12hasUnhealthyOutboxB\f\n" +
+	"\x14has_unhealthy_outbox\x18\x0f \x01(\bR\x12hasUnhealthyOutbox\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x10 \x01(\rR\n" +
+	"partitionsB\f\n" +
 	"\n" +
 	"_leader_id\"\xb1\x01\n" +
 	"\x04Move\x12\x1c\n" +
@@ -1788,12 +1810,15 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\rfrom_node_ids\x18\x03 \x03(\x04R\vfromNodeIds\x12\"\n" +
 	"\rstarted_at_ms\x18\x04 \x01(\x03R\vstartedAtMs\x12\x19\n" +
 	"\x05bytes\x18\x05 \x01(\x04H\x00R\x05bytes\x88\x01\x01B\b\n" +
-	"\x06_bytes\"\x88\x01\n" +
+	"\x06_bytes\"\xa8\x01\n" +
 	"\x16CreateNamespaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x14\n" +
 	"\x05zones\x18\x03 \x03(\tR\x05zones\x12(\n" +
-	"\x06quotas\x18\x04 \x01(\v2\x10.dwell.v1.QuotasR\x06quotas\"f\n" +
+	"\x06quotas\x18\x04 \x01(\v2\x10.dwell.v1.QuotasR\x06quotas\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x05 \x01(\rR\n" +
+	"partitions\"f\n" +
 	"\x17CreateNamespaceResponse\x121\n" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.dwell.v1.NamespaceR\tnamespace\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\"\xcb\x01\n" +

@@ -1643,7 +1643,8 @@ type Queue struct {
 	Policy string `protobuf:"bytes,20,opt,name=policy,proto3" json:"policy,omitempty"`
 	// The name of the operator policy that applies to the queue. Empty if there is none.
 	OperatorPolicy string `protobuf:"bytes,21,opt,name=operator_policy,json=operatorPolicy,proto3" json:"operator_policy,omitempty"`
-	// The settings without the policies, which a redeclaration must match. Set only if a policy applies.
+	// The settings without the policies, which a redeclaration must match. Set only if a policy applies, or if partitions
+	// divide a length limit.
 	OwnSettings *QueueSettings `protobuf:"bytes,22,opt,name=own_settings,json=ownSettings,proto3" json:"own_settings,omitempty"`
 	// The settings of the queue's latest declaration, which a redeclaration can also match. Set only after an update.
 	OriginalSettings *QueueSettings `protobuf:"bytes,25,opt,name=original_settings,json=originalSettings,proto3" json:"original_settings,omitempty"`

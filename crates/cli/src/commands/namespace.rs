@@ -29,6 +29,9 @@ pub enum NamespaceCommand {
         /// Place replicas only in this zone (repeatable) [default: any zone]
         #[arg(long = "zone", value_name = "ZONE")]
         zones: Vec<String>,
+        /// Spread the namespace's messages over this many Raft groups (2 to 64); not ready for use
+        #[arg(long, hide = true, value_parser = clap::value_parser!(u32).range(2..=64))]
+        partitions: Option<u32>,
         #[command(flatten)]
         settings: SettingsArguments,
     },
@@ -127,8 +130,9 @@ pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow:
     let client = global.client()?;
     let format = global.output;
     match command {
-        NamespaceCommand::Create { name, zones, settings } => {
-            let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
+        NamespaceCommand::Create { name, zones, partitions, settings } => {
+            let mut settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
+            settings.partitions = partitions.unwrap_or(0);
             let made = client.create_namespace(&name, settings).await?;
             let namespace = made.namespace.unwrap_or_default();
             let state = if made.created { "created" } else { "already exists (quotas unchanged)" };

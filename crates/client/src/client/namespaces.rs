@@ -66,6 +66,9 @@ pub struct NamespaceSettings {
     pub bytes_max: Option<u64>,
     /// The maximum number of AMQP connections per node. The default, 0, means unlimited.
     pub connections_max: Option<u64>,
+    /// The number of partitions, from 2 to 64. The default, 0, creates an ordinary namespace. It cannot be changed.
+    #[doc(hidden)]
+    pub partitions: u32,
 }
 
 impl NamespaceSettings {
@@ -117,6 +120,7 @@ impl NamespaceSettings {
             replicas: self.replicas.unwrap_or_default(),
             zones: self.zones,
             quotas: Some(quotas),
+            partitions: self.partitions,
         }
     }
 }
@@ -186,9 +190,13 @@ impl Client {
         name: impl Into<String>,
         settings: NamespaceSettings,
     ) -> Result<v1::Namespace, Error> {
-        let NamespaceSettings { replicas, zones, queues_max, messages_max, bytes_max, connections_max } = settings;
+        let NamespaceSettings { replicas, zones, queues_max, messages_max, bytes_max, connections_max, partitions } =
+            settings;
         if !zones.is_empty() {
             return Err(Error::InvalidArgument("`zones` cannot be changed after a namespace is created".into()));
+        }
+        if partitions != 0 {
+            return Err(Error::InvalidArgument("`partitions` cannot be changed after a namespace is created".into()));
         }
         let name = name.into();
         let message =

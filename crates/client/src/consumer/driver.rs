@@ -228,6 +228,7 @@ impl Driver {
         };
         self.epoch += 1;
         let attach = v1::Attach {
+            is_pulled: false,
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
             worker: self.attachment.worker.clone(),
@@ -370,7 +371,11 @@ impl Driver {
             Response::Settled(settled) => self.settlements.settled(&self.state, settled)?,
             Response::Revoked(revoked) => self.state.lost(&revoked.leases),
             Response::FlowChanged(flow) => self.state.set_mode(flow.on_demand),
-            Response::Deliveries(_) | Response::Attached(_) | Response::Ended(_) | Response::Heartbeat(_) => {}
+            Response::Deliveries(_)
+            | Response::Attached(_)
+            | Response::Ended(_)
+            | Response::Heartbeat(_)
+            | Response::Pulled(_) => {}
         }
         Ok(())
     }

@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use dwell_machine::Partition;
+
 use dwell_storage::log::GroupLogs;
 
 use super::observer::EffectSink;
@@ -34,6 +36,8 @@ pub struct GroupOptions {
     pub effects: Arc<dyn EffectSink>,
     /// An optional gate that can temporarily prevent timers and schedules from firing.
     pub timer_gate: Option<Arc<dyn TimerGate>>,
+    /// The partition that the group is, if it is one.
+    pub partition: Option<Partition>,
     /// The cluster that the node's data belongs to.
     pub identity: ClusterIdentity,
 }
@@ -55,6 +59,8 @@ pub struct ReplicaOptions {
     pub effects: Arc<dyn EffectSink>,
     /// An optional gate that can temporarily prevent timers and schedules from firing.
     pub timer_gate: Option<Arc<dyn TimerGate>>,
+    /// The partition that the group is, if it is one.
+    pub partition: Option<Partition>,
 }
 
 /// An error returned when a Raft group fails to start.

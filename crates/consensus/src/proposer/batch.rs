@@ -59,6 +59,7 @@ impl Queues {
             | Command::Detach(_)
             | Command::SetCredit(_)
             | Command::Demand(_)
+            | Command::Take(_)
             | Command::Receive(_)
             | Command::Ack(_)
             | Command::Nack(_)

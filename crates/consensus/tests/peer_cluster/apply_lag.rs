@@ -67,6 +67,7 @@ async fn start_node(
         clock,
         effects: Arc::new(NoEffects),
         timer_gate: None,
+        partition: None,
         identity: identity.clone(),
     };
     let group = Group::start(options, members, announcer.clone(), &registry).await.unwrap();

@@ -150,7 +150,8 @@ async fn create_namespace(
         bytes: quotas.bytes.unwrap_or_default(),
         connections: quotas.connections.unwrap_or_default(),
     });
-    let request = v1::CreateNamespaceRequest { name, replicas: body.replicas, zones: body.zones, quotas };
+    let request =
+        v1::CreateNamespaceRequest { name, replicas: body.replicas, zones: body.zones, quotas, partitions: 0 };
     Ok(Declared { created: caller.write_idempotent(request).await?.created, warnings: Vec::new() })
 }
 

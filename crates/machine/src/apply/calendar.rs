@@ -93,12 +93,18 @@ fn put(step: &mut Step<'_, impl Store>, mut record: CalendarRecord) -> Result<()
 
 /// Checks that no schedule depends on a calendar's time zone. See [`crate::check_calendar_zone`].
 fn check_zone_change(step: &Step<'_, impl Store>, calendar: &str) -> Result<(), Refusal> {
+    check_whole(step, "changing a calendar's time zone")?;
     let users = step.schedules.with_calendar(calendar);
     let schedules = users.filter(|schedule| schedule.row().definition.moves_occurrences()).count();
     if schedules > 0 {
         return Err(Refusal::CalendarZoneInUse { calendar: calendar.to_owned(), schedules });
     }
     Ok(())
+}
+
+/// Refuses a change that a schedule could forbid, in a partition. It cannot see the schedules of the others.
+fn check_whole(step: &Step<'_, impl Store>, change: &'static str) -> Result<(), Refusal> {
+    step.meta.partition().map_or(Ok(()), |_| Err(Refusal::CalendarPartitioned { change }))
 }
 
 /// Checks that the owner has room for a calendar that replaces `before`.
@@ -122,6 +128,7 @@ fn check_quotas(
 pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteCalendar) -> ApplyResult {
     let DeleteCalendar { calendar } = command;
     step.calendars.resolve(&calendar)?;
+    check_whole(step, "deleting a calendar")?;
 
     // The refusal has no names, because the user may not be allowed to see them.
     let queues = step.queues.with_calendar(&calendar).count();

@@ -4,3 +4,4 @@ pub(crate) mod receive;
 pub(crate) mod settle;
 pub(crate) mod lease_expiry;
 pub(crate) mod session;
+pub mod pull;

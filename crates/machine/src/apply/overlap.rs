@@ -99,7 +99,7 @@ impl HeldRun {
             let mut held = row.last_run.iter().filter(|it| it.queue == holding);
             held.any(|it| it.sequence == sequence || replaces && it.message_id == message_id)
         };
-        let first_sequence = step.meta.row().last_sequence + 1;
+        let first_sequence = step.meta.next_sequence();
         let run = |schedule| HeldRun { schedule, message_id, first_sequence };
         schedules.into_iter().filter(is_in_run).take(CONFLICTS_MAX).map(run).collect()
     }

@@ -62,6 +62,8 @@ pub(crate) struct Scratch {
     pub large_messages: BTreeMap<(u64, u64), Arc<MessageRecord>>,
     /// The queues for which this log entry has already emitted an [`Effect::Wake`].
     pub woken: BTreeSet<u64>,
+    /// The pulled consumers whose status must be reported at the end of the log entry.
+    pub pulled: BTreeSet<u64>,
     /// The queues that may have messages to deliver once the current command finishes.
     pub unblocked: BTreeSet<u64>,
     /// The queues that must not deliver until the current transaction has stored all its messages.

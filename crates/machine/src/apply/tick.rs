@@ -189,7 +189,8 @@ fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: Timer
         }
         TimerKind::Producer => {
             let ForgetRecord { name } = decode(table, value)?;
-            let deleted = step.producers.expire(step.store, step.timers, step.clock, &name, timer.sequence)?;
+            let deleted =
+                step.producers.expire(step.store, step.meta, step.timers, step.clock, &name, timer.sequence)?;
             step.budget.charge_background(0, 0, deleted * OUTCOME_BYTES);
         }
         TimerKind::Schedule => firing::on_timer(step, timer.queue, timer.at_ms)?,

@@ -1,5 +1,7 @@
 //! The commands that record the cluster's identity and keep IDs unique.
 
+use super::partition::Partition;
+
 /// A command that assigns the cluster ID and records which nodes hold the cluster's data.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Identify {
@@ -36,4 +38,7 @@ pub struct AdvanceIds {
     /// any was. The loss counts as a restore, unless the leader of a later term has already reported one.
     #[prost(uint64, optional, tag = "4")]
     pub loss_accepted_in_term: Option<u64>,
+    /// The partition that the Raft group is, if it is one.
+    #[prost(message, optional, tag = "5")]
+    pub partition: Option<Partition>,
 }

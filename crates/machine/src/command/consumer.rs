@@ -74,6 +74,9 @@ pub struct Attach {
     /// The client's network address, for display.
     #[prost(string, tag = "18")]
     pub address: String,
+    /// Whether a coordinator leases messages for this consumer with [`Take`](super::Take). Its credit must stay 0.
+    #[prost(bool, tag = "30")]
+    pub is_pulled: bool,
 }
 
 /// A command that marks a consumer's stream as disconnected.

@@ -13,6 +13,7 @@ use super::namespace::{
     UpdateNamespace,
 };
 use super::outbox::{OutboxId, OutboxReport};
+use super::partition::{Take, TrimTopologyChanges};
 use super::policy::{DeletePolicy, Policy, SetDefaultQueueType};
 use super::push::HoldPush;
 use super::queue::{DeclareQueue, DeleteQueue, UpdateQueue};
@@ -158,6 +159,27 @@ pub enum Command {
     DeleteCalendar(DeleteCalendar),
     #[prost(message, boxed, tag = "132")]
     ImportDates(Box<ImportDates>),
+    #[prost(message, tag = "150")]
+    Take(Take),
+    #[prost(message, boxed, tag = "151")]
+    ReplayTopologyChange(Box<TopologyChange>),
+    #[prost(message, tag = "152")]
+    TrimTopologyChanges(TrimTopologyChanges),
+}
+
+/// A command that partition 0 has applied, and that the other partitions repeat in the same order. It is also a row of
+/// [`crate::Table::TopologyChanges`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct TopologyChange {
+    /// The position among the namespace's changes, from 1.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// The last queue ID before the command. Clients know queues by ID, so a queue has the same one in all partitions.
+    #[prost(uint64, tag = "4")]
+    pub last_queue: u64,
+    /// A command that [changes the topology](Command::changes_topology).
+    #[prost(oneof = "Command", tags = "1, 2, 13, 14, 15, 16, 17, 60, 61, 62, 117, 130, 131, 132")]
+    pub command: Option<Command>,
 }
 
 /// A command that applies only if the queue that it names has a given ID. Otherwise, it is refused as if the queue did
@@ -219,6 +241,27 @@ impl Command {
                 | Command::Bind(_)
                 | Command::Unbind(_)
                 | Command::SetWriteGrants(_)
+                | Command::ReplayTopologyChange(_)
+        )
+    }
+
+    /// Returns whether every partition of a namespace must apply the command.
+    pub fn changes_topology(&self) -> bool {
+        matches!(
+            self.unpinned(),
+            Command::DeclareQueue(_)
+                | Command::DeleteQueue(_)
+                | Command::UpdateQueue(_)
+                | Command::DeclareExchange(_)
+                | Command::DeleteExchange(_)
+                | Command::Bind(_)
+                | Command::Unbind(_)
+                | Command::SetPolicy(_)
+                | Command::DeletePolicy(_)
+                | Command::SetDefaultQueueType(_)
+                | Command::DeclareCalendar(_)
+                | Command::DeleteCalendar(_)
+                | Command::ImportDates(_)
         )
     }
 

@@ -66,6 +66,17 @@ pub struct CreateNamespace {
     /// not a local user.
     #[prost(string, tag = "7")]
     pub creator: String,
+    /// The initial nodes of each partition, in place of `bootstrap_nodes`. Empty for an ordinary namespace.
+    #[prost(message, repeated, tag = "8")]
+    pub partitions: Vec<PartitionNodes>,
+}
+
+/// The nodes that host the initial replicas of one partition.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct PartitionNodes {
+    /// See [`CreateNamespace::bootstrap_nodes`].
+    #[prost(message, repeated, tag = "1")]
+    pub bootstrap_nodes: Vec<BootstrapNode>,
 }
 
 /// A command that updates the given settings of a namespace. It does not move replicas; see [`PlaceNamespace`].

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::command::{BootstrapNode, Quotas};
+use crate::command::{BootstrapNode, Partition, Quotas, namespace_of};
 
 /// A row of [`crate::Table::Catalog`] that describes a namespace and its placement.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -53,9 +53,27 @@ pub struct NamespaceRecord {
     /// Whether the namespace is being deleted. See [`crate::DeleteNamespace`].
     #[prost(bool, tag = "14")]
     pub is_deleting: bool,
+    /// Set if this record is one partition of a namespace. Its name then ends with `#` and the index.
+    #[prost(message, optional, tag = "15")]
+    pub partition: Option<Partition>,
 }
 
 impl NamespaceRecord {
+    /// Returns the name that clients, permissions and handles use. It differs from `name` only for a partition.
+    pub fn namespace(&self) -> &str {
+        namespace_of(&self.name)
+    }
+
+    /// Returns the quotas that this Raft group enforces. A partition has its share of the messages and bytes.
+    pub fn own_quotas(&self) -> Quotas {
+        let count = self.partition.map_or(1, |partition| u64::from(partition.count));
+        Quotas {
+            messages: self.quotas.messages.div_ceil(count),
+            bytes: self.quotas.bytes.div_ceil(count),
+            ..self.quotas
+        }
+    }
+
     /// Returns `true` while the namespace is moving to a different set of nodes.
     pub fn is_moving(&self) -> bool {
         !self.joining.is_empty() || !self.leaving.is_empty()

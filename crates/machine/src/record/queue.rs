@@ -103,6 +103,15 @@ pub(crate) struct MetaRecord {
     /// The ID of the most recently created user.
     #[prost(uint64, tag = "45")]
     pub last_user: u64,
+    /// The partition that this Raft group is, if it is one.
+    #[prost(message, optional, tag = "150")]
+    pub partition: Option<crate::command::Partition>,
+    /// The number of the last [`crate::TopologyChange`] that this partition has applied.
+    #[prost(uint64, tag = "151")]
+    pub topology_applied: u64,
+    /// In partition 0, the number of the last change that all partitions are known to have applied.
+    #[prost(uint64, tag = "152")]
+    pub topology_trimmed: u64,
 }
 
 impl MetaRecord {

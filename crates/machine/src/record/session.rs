@@ -72,6 +72,9 @@ pub(crate) struct ConsumerRecord {
     /// Whether the session comes from restored data, and its client has not attached since.
     #[prost(bool, tag = "23")]
     pub predates_restore: bool,
+    /// See [`crate::Attach::is_pulled`].
+    #[prost(bool, tag = "24")]
+    pub is_pulled: bool,
 }
 
 /// A row of [`crate::Table::Producers`].

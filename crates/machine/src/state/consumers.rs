@@ -83,7 +83,7 @@ impl Consumers {
         consumer.held.insert(lease.sequence, ());
         consumer.holds_alone |= lease.ticket.alone;
         // The consumer's credit already counts against the user's quota, so count only the leases in excess of the
-        // credit. Excess leases can be added only while the state is being loaded from the store.
+        // credit. Only a pulled consumer, or the loading of the state, adds excess leases.
         if consumer.held.len() > consumer.row.credit as usize {
             quotas.add(&consumer.account, Resource::Leases, 1);
         }
@@ -196,6 +196,7 @@ impl<S: Store> ConsumerHandler<'_, S> {
             worker: command.worker.clone(),
             address: command.address.clone(),
             supports_demand: command.supports_demand,
+            is_pulled: command.is_pulled,
             demand: (command.supports_demand && self.queue.settings().delivers_on_demand()).then_some(0),
             ..ConsumerRecord::default()
         };
@@ -243,7 +244,8 @@ impl<S: Store> ConsumerHandler<'_, S> {
             row.session_deadline_ms = clock.deadline_after(row.session_timeout_ms);
             row.detached_cleanly = in_order;
             row.attempted_through = attempted_through;
-            row.attempted_several = attempted > 1;
+            // A pulled consumer may also hold messages in other partitions.
+            row.attempted_several = attempted > 1 || row.is_pulled;
         });
     }
 

@@ -4,11 +4,12 @@
 //!
 //! Clients keep IDs that the data no longer accounts for after a restore or any other loss of committed entries. A new
 //! leader therefore advances the counters to the current time in microseconds. That exceeds every ID issued before,
-//! provided that a namespace allocates fewer than a million IDs of one kind per second on average.
+//! provided that a namespace allocates fewer than a million IDs of one kind per second on average. The partitions
+//! of a namespace divide the sequence numbers among them, so each may allocate only its share of that rate.
 
 use super::clock::Clock;
 use super::timers::Timers;
-use crate::command::{AdvanceIds, Identify, QueueType, StorageLimits, UnsupportedFormat};
+use crate::command::{AdvanceIds, Identify, Partition, QueueType, StorageLimits, UnsupportedFormat};
 use crate::limits::{CRITICAL_COPY_BYTES_MAX, HOLDERS_MAX, PRODUCER_IDLE_MS};
 use crate::record::{MetaRecord, PauseRecord, PolicyCursor, RetentionRecord};
 use crate::reply::Reply;
@@ -141,9 +142,39 @@ impl Meta {
     /// Allocates the next ID from the given counter.
     #[inline]
     pub fn next(&mut self, counter: Counter) -> u64 {
+        let stride = if matches!(counter, Counter::Sequence) { self.sequence_stride() } else { 1 };
         let last = self.last_mut(counter);
-        *last += 1;
+        *last += stride;
         *last
+    }
+
+    /// Returns the sequence number that the next message will get.
+    #[inline]
+    pub fn next_sequence(&self) -> u64 {
+        self.0.last_sequence + self.sequence_stride()
+    }
+
+    #[inline]
+    fn sequence_stride(&self) -> u64 {
+        self.0.partition.map_or(1, |partition| partition.count.into())
+    }
+
+    #[inline]
+    pub fn partition(&self) -> Option<Partition> {
+        self.0.partition
+    }
+
+    /// Makes the next queue ID follow `last_queue`, unless a later one has been used.
+    pub fn skip_queue_ids(&mut self, last_queue: u64) {
+        self.0.last_queue = self.0.last_queue.max(last_queue);
+    }
+
+    pub fn set_topology_applied(&mut self, number: u64) {
+        self.0.topology_applied = number;
+    }
+
+    pub fn set_topology_trimmed(&mut self, number: u64) {
+        self.0.topology_trimmed = number;
     }
 
     #[inline]
@@ -186,12 +217,21 @@ impl Meta {
                 floor = highest + RESTORE_STEP + floor % RESTORE_STEP;
             }
         }
-        if self.0.sequence_floor == self.0.last_sequence {
-            self.0.sequence_floor = floor.max(self.0.last_sequence);
-        }
-        for counter in Counter::ALL {
+        let is_unused = self.0.sequence_floor == self.0.last_sequence;
+        // Partition 0 allocates the queue IDs of all partitions.
+        let has_queue_ids = command.partition.is_none_or(|partition| partition.index == 0);
+        for counter in Counter::ALL.into_iter().filter(|it| has_queue_ids || !matches!(it, Counter::Queue)) {
             let last = self.last_mut(counter);
             *last = floor.max(*last);
+        }
+
+        self.0.partition = command.partition;
+        if let Some(Partition { index, count }) = command.partition {
+            let [index, count] = [index, count].map(u64::from);
+            self.0.last_sequence += (index + count - self.0.last_sequence % count) % count;
+        }
+        if is_unused {
+            self.0.sequence_floor = self.0.last_sequence;
         }
     }
 

@@ -5,6 +5,7 @@ mod outcome;
 mod positions;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use super::clock::Clock;
 use super::meta::Meta;
@@ -70,7 +71,8 @@ impl Producers {
             return replay(store, producer, known.oldest_retained(), is_other_kind).map(Sequenced::Answered);
         } else if known.has_ended {
             Refusal::ProducerEnded { producer_id: unscoped().to_owned(), last }
-        } else if got == last + 1 {
+        } else if got == last + 1 || meta.partition().is_some() && !is_durable() {
+            // A partition sees only the requests that have messages for it.
             return Ok(Sequenced::Next(row));
         } else if !producer.is_pipelined && !is_durable() && meta.is_producer_rewound(known.number, clock) {
             return Ok(Sequenced::Resumed(row));
@@ -86,11 +88,19 @@ impl Producers {
         let ProducerSequence { producer_id, sequence, digest, digest_rule, close_on_error, .. } = producer;
         let outcome = OutcomeRecord { digest, digest_rule, ..to_record(reply) };
         store.insert(Table::Outcomes, &key::outcome(&producer_id, sequence), encode(&outcome));
-        if sequence.saturating_sub(PRODUCER_WINDOW) > row.skipped_through {
-            store.delete(Table::Outcomes, &key::outcome(&producer_id, sequence - PRODUCER_WINDOW));
-        }
         let has_ended = close_on_error && matches!(reply, Reply::Refused(_));
         self.dirty.insert(producer_id, ProducerRecord { last_sequence: sequence, has_ended, ..row });
+    }
+
+    /// Deletes the replies that leave a producer's window when it sends the command `sequence`.
+    pub fn trim(
+        store: &mut impl Store,
+        meta: &Meta,
+        (id, row): (&str, &ProducerRecord),
+        sequence: u64,
+    ) -> StoreResult<()> {
+        let last = sequence.saturating_sub(PRODUCER_WINDOW).min(row.last_sequence);
+        delete_outcomes(store, meta, id, row.oldest_retained()..=last).map(drop)
     }
 
     /// Returns the stored reply to a producer's command.
@@ -99,22 +109,26 @@ impl Producers {
     }
 
     /// Deletes a durable producer. Returns `false` if there is none with this ID.
-    pub fn delete(&mut self, store: &mut impl Store, quotas: &mut UserQuotas, id: &str) -> StoreResult<bool> {
+    pub fn delete(
+        &mut self,
+        store: &mut impl Store,
+        meta: &Meta,
+        quotas: &mut UserQuotas,
+        id: &str,
+    ) -> StoreResult<bool> {
         let Some(row) = self.get(store, id)? else { return Ok(false) };
         if !self.positions.remove(store, quotas, id) {
             return Ok(false);
         }
         self.dirty.remove(id);
         store.delete_if_present(Table::Producers, id.as_bytes())?;
-        Producers::delete_replies(store, id, &row);
+        Producers::delete_replies(store, meta, id, &row)?;
         Ok(true)
     }
 
     /// Deletes a producer's stored replies and returns their number.
-    pub fn delete_replies(store: &mut impl Store, id: &str, row: &ProducerRecord) -> usize {
-        let sequences = row.oldest_retained()..=row.last_sequence;
-        sequences.clone().for_each(|sequence| store.delete(Table::Outcomes, &key::outcome(id, sequence)));
-        sequences.count()
+    pub fn delete_replies(store: &mut impl Store, meta: &Meta, id: &str, row: &ProducerRecord) -> StoreResult<usize> {
+        delete_outcomes(store, meta, id, row.oldest_retained()..=row.last_sequence)
     }
 
     /// Sets the timer that checks whether a producer has become idle.
@@ -131,6 +145,7 @@ impl Producers {
     pub fn expire(
         &self,
         store: &mut impl Store,
+        meta: &Meta,
         timers: &mut Timers,
         clock: &Clock,
         id: &str,
@@ -145,7 +160,7 @@ impl Producers {
             return Ok(0);
         }
         store.delete(Table::Producers, id.as_bytes());
-        Ok(Producers::delete_replies(store, id, &row))
+        Producers::delete_replies(store, meta, id, &row)
     }
 
     pub(super) fn flush(&mut self, store: &mut impl Store) {
@@ -153,6 +168,19 @@ impl Producers {
             store.put_record(Table::Producers, id.as_bytes(), &row);
         }
     }
+}
+
+/// Deletes the replies in a range of at most [`PRODUCER_WINDOW`] numbers, and returns the size of the range.
+fn delete_outcomes(store: &mut impl Store, meta: &Meta, id: &str, numbers: RangeInclusive<u64>) -> StoreResult<usize> {
+    for key in numbers.clone().map(|sequence| key::outcome(id, sequence)) {
+        // Only a partition has gaps, so no other namespace pays for the lookup.
+        if meta.partition().is_some() {
+            store.delete_if_present(Table::Outcomes, &key)?;
+        } else {
+            store.delete(Table::Outcomes, &key);
+        }
+    }
+    Ok(numbers.count())
 }
 
 /// Handles a retried command by returning the stored reply from the first attempt.

@@ -10,7 +10,7 @@ use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, WriteExt, corr
 /// Stores a message body with an initial reference count, and returns the body's ID. The next message sequence number
 /// is used as the ID.
 pub fn insert(store: &mut impl Store, meta: &Meta, body: Bytes, references: usize) -> u64 {
-    let id = meta.row().last_sequence + 1;
+    let id = meta.next_sequence();
     store.put_record(Table::Bodies, &key::id(id), &BodyRecord { body });
     write_count(store, id, references as u64);
     id

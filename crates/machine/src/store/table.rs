@@ -105,11 +105,13 @@ pub enum Table {
     Files = 46,
     /// The objects that those files have declared, keyed by file name and object.
     FileObjects = 47,
+    /// In partition 0, the topology changes that another partition may not have applied, keyed by number.
+    TopologyChanges = 48,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 46] = [
+    pub const ALL: [Table; 47] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -156,10 +158,11 @@ impl Table {
         Table::Calendars,
         Table::Files,
         Table::FileObjects,
+        Table::TopologyChanges,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 48;
+    pub const TAGS_END: usize = 49;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.

@@ -17,6 +17,7 @@ fn log() -> Vec<(u64, Vec<Command>)> {
         let zones = vec!["east".into(), "west".into()];
         let bootstrap_nodes = [2, 1, 3].map(bootstrap_node).into();
         Command::CreateNamespace(CreateNamespace {
+            partitions: Vec::new(),
             name: name.into(),
             replicas: 3,
             zones,
@@ -129,7 +130,7 @@ fn a_restored_namespace_drops_users_and_follows_the_new_cluster_time() {
 fn maintenance_commands_match_the_recorded_files() {
     let limits = StorageLimits { is_at_watermark: true, is_disk_critical: true, messages_max: 10, bytes_max: 1000 };
     let commands = vec![
-        Command::AdvanceIds(AdvanceIds { wall_ms: START_MS, term: 3, loss_accepted_in_term: Some(2) }),
+        Command::AdvanceIds(AdvanceIds { wall_ms: START_MS, term: 3, loss_accepted_in_term: Some(2), partition: None }),
         Command::SetStorageLimits(limits),
         Command::RequestErasure(()),
         Command::ResumeNamespace(ResumeNamespace {}),

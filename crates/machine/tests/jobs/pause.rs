@@ -21,7 +21,7 @@ fn restore(node: &mut Node) {
 /// Starts a leader a year later, which reports a loss that was accepted in `term`.
 fn accept_loss(node: &mut Node, term: u64) {
     let wall_ms = node.machine.now_ms() + YEAR_MS;
-    let advance_ids = AdvanceIds { wall_ms, term: term + 1, loss_accepted_in_term: Some(term) };
+    let advance_ids = AdvanceIds { wall_ms, term: term + 1, loss_accepted_in_term: Some(term), partition: None };
     node.runs.clear();
     let commands = vec![Command::DetachAll(DetachAll {}), Command::AdvanceIds(advance_ids)];
     node.machine.apply(&mut node.store, wall_ms, commands).unwrap();

@@ -268,6 +268,7 @@ impl Pair {
                 Effect::CloseConsumer { .. }
                 | Effect::Revoked { .. }
                 | Effect::FlowChanged { .. }
+                | Effect::Pulled { .. }
                 | Effect::UsersChanged
                 | Effect::CatalogChanged
                 | Effect::DelayIgnored { .. } => effects.push(effect.clone()),

@@ -20,6 +20,7 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
             let nodes = words.numbers()?;
             let zones = words.text("zones").map(|zones| zones.split(',').map(str::to_owned).collect());
             Command::CreateNamespace(CreateNamespace {
+                partitions: Vec::new(),
                 name,
                 replicas: words.number("replicas", nodes.len() as u32)?,
                 zones: zones.unwrap_or_default(),

@@ -205,6 +205,7 @@ impl Runner {
             Effect::FlowChanged { consumer, attachment, on_demand } => {
                 format!("switch {}: on demand {on_demand}", self.stream(*consumer, *attachment))
             }
+            Effect::Pulled { status, .. } => format!("{status:?}"),
             Effect::Unroutable { .. } => "a due message is unroutable".to_owned(),
             Effect::Fired { outcome } => format!("a firing: {}", outcome.name()),
             Effect::DelayIgnored { queue } => format!("x-delay ignored in {queue}"),

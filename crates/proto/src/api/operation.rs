@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use tonic::{Request, Response, Status};
 
 use super::payload::{MessageStream, Payload};
-use crate::v1;
+use crate::{peer, v1};
 
 /// A future that resolves to the response to a request. Dropping the future cancels the request.
 pub type ResponseFuture<'a, O> = BoxFuture<'a, Result<Response<<O as Operation>::Response>, Status>>;
@@ -31,7 +31,7 @@ pub trait Serve<O: Operation> {
 }
 
 macro_rules! operations {
-    ($($service:ident.$method:ident($request:ty) -> $response:ty;)*) => {
+    ($($path:literal($request:ty) -> $response:ty;)*) => {
         /// A service that can execute every [`Operation`] of the client API.
         pub trait Broker: $(Serve<$request> +)* Debug + Send + Sync {}
 
@@ -40,7 +40,7 @@ macro_rules! operations {
         $(impl Operation for $request {
             type Response = $response;
 
-            const PATH: &'static str = concat!("/dwell.v1.", stringify!($service), "/", stringify!($method));
+            const PATH: &'static str = $path;
 
             fn call(broker: &dyn Broker, request: Request<Self>) -> ResponseFuture<'_, Self> {
                 broker.serve(request)

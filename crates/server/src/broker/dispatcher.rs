@@ -5,15 +5,16 @@
 //! pool limit the size of the messages attached to events. If a message does not fit, the event is queued without it,
 //! and the stream later reads the message from the state store.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::EffectSink;
 use dwell_consensus::raft::leadership::Leadership;
 use dwell_machine::limits::CONSUMER_LEASES_MAX;
-use dwell_machine::{CloseReason, Delivery, Effect, Lease, Released, RevokeReason};
+use dwell_machine::{CloseReason, Delivery, Effect, Lease, PullStatus, Released, RevokeReason};
 use dwell_pools::{Flow, Reservation};
+use dwell_proto::limits::{STREAM_CONSUMERS_MAX, STREAM_CREDIT_MAX};
 use dwell_transport::LogThrottle;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -23,10 +24,6 @@ use tokio_util::sync::CancellationToken;
 use crate::push::changes::PushChanges;
 use crate::telemetry::metrics::{DispatcherMetrics, QueueLatency};
 
-/// The maximum number of consumers on one stream.
-pub const STREAM_CONSUMERS_MAX: usize = 1000;
-/// The maximum total credit (prefetch count) of the consumers on one stream.
-pub const STREAM_CREDIT_MAX: usize = 100_000;
 /// The maximum total size of the bodies and headers cached for one stream.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum number of waiting events that a stream inspects.
@@ -41,6 +38,10 @@ pub enum StreamEvent {
     Revoked(Lease, RevokeReason),
     /// The consumer entered or left on-demand mode.
     FlowChanged { on_demand: bool },
+    /// The state of a consumer that a coordinator pulls messages for.
+    Pulled(PullStatus),
+    /// Such a consumer's queue has a message again.
+    Ready,
     /// The consumer was closed.
     Close(CloseReason),
 }
@@ -103,6 +104,8 @@ pub struct Dispatcher {
     /// The stream of each attached consumer, keyed by attachment ID.
     attachments: Mutex<FxHashMap<u64, Arc<Sink>>>,
     waiters: Mutex<FxHashMap<u64, Arc<QueueSignals>>>,
+    /// The pulled consumers that have found nothing to take, as queue ID and attachment ID.
+    starved: Mutex<BTreeSet<(u64, u64)>>,
     clock: ClusterClock,
     leads: Mutex<Option<watch::Receiver<Leadership>>>,
     metrics: DispatcherMetrics,
@@ -142,6 +145,7 @@ impl Dispatcher {
         Arc::new(Dispatcher {
             attachments,
             waiters,
+            starved: Mutex::default(),
             clock,
             leads,
             metrics,
@@ -257,6 +261,29 @@ impl Dispatcher {
         }
     }
 
+    fn report_pull(&self, attachment: u64, status: PullStatus) {
+        let attachments = self.attachments.lock();
+        let Some(sink) = attachments.get(&attachment) else { return };
+        sink.send(attachment, StreamEvent::Pulled(status));
+
+        let mut starved = self.starved.lock();
+        if !status.has_ready {
+            starved.insert((status.queue, attachment));
+        }
+        if starved.len() > 2 * attachments.len() {
+            starved.retain(|(_, attachment)| attachments.contains_key(attachment));
+        }
+    }
+
+    fn wake(&self, queue: u64) {
+        if let Some(waiter) = self.waiters.lock().get(&queue) {
+            waiter.ready.notify_one();
+        }
+        // Only their coordinators know which of these consumers have credit, so all are told.
+        let starved: Vec<_> = self.starved.lock().extract_if((queue, 0)..=(queue, u64::MAX), |_| true).collect();
+        starved.into_iter().for_each(|(_, attachment)| self.notify(attachment, StreamEvent::Ready));
+    }
+
     fn close(&self, attachment: u64, reason: CloseReason) {
         let mut attachments = self.attachments.lock();
         if let Some(sink) = attachments.remove(&attachment) {
@@ -327,11 +354,8 @@ impl EffectSink for Dispatcher {
                 Effect::CatalogChanged => self.catalog_changed.notify_one(),
                 Effect::WorkDeclared => self.work_declared.notify_one(),
                 Effect::PushChanged { queue } => self.push_changes.record(queue),
-                Effect::Wake { queue } => {
-                    if let Some(waiter) = self.waiters.lock().get(&queue) {
-                        waiter.ready.notify_one();
-                    }
-                }
+                Effect::Pulled { attachment, status } => self.report_pull(attachment, status),
+                Effect::Wake { queue } => self.wake(queue),
                 Effect::QueueChanged { queue } => {
                     if let Some(waiter) = self.waiters.lock().get(&queue) {
                         waiter.changed.send_replace(());

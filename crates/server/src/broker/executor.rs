@@ -33,6 +33,7 @@ pub struct Executor {
     replica_health: ReplicaHealth,
     producer_order: ProducerOrder,
     prefetch_timeout: Duration,
+    is_partition: bool,
 }
 
 impl Executor {
@@ -43,6 +44,7 @@ impl Executor {
             replica_health: resources.replica_health.clone(),
             producer_order: resources.producer_order.clone(),
             prefetch_timeout: PREFETCH_TIMEOUT,
+            is_partition: resources.namespace.partition().is_some(),
         }
     }
 
@@ -136,11 +138,13 @@ impl Executor {
             return Box::pin(self.commit_in_order(command, id, sequence)).await;
         }
 
+        // A coordinator can complete a divided request only if it knows which refusals are final.
+        let is_part = self.is_partition && matches!(command.unpinned(), Command::Publish(_) | Command::Mutate(_));
         self.before_proposal(self.group.reads().prefetch(fairness_key(), &[&command])).await?;
-        self.in_tenure(async {
-            self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await.wait().await
-        })
-        .await
+        let proposal =
+            async { self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await.wait().await };
+        let reply = self.in_tenure(proposal).await?;
+        if is_part { accepted_from_durable(reply) } else { Ok(reply) }
     }
 
     /// Commits a durable producer's command after its predecessor. A refusal that uses up the sequence number is

@@ -14,6 +14,7 @@ pub mod leases;
 pub mod membership;
 pub mod namespaces;
 pub mod outboxes;
+pub mod partitions;
 pub mod pause;
 pub mod policies;
 pub mod producers;

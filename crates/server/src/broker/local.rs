@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dwell_partitions::Coordinator;
 use dwell_proto::api::{MessageStream, Operation};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -26,6 +27,7 @@ use crate::broker::handlers::leases::LeasesHandler;
 use crate::broker::handlers::membership::MembershipHandler;
 use crate::broker::handlers::namespaces::NamespacesHandler;
 use crate::broker::handlers::outboxes::OutboxesHandler;
+use crate::broker::handlers::partitions::PartitionsHandler;
 use crate::broker::handlers::pause::PauseHandler;
 use crate::broker::handlers::policies::PoliciesHandler;
 use crate::broker::handlers::producers::ProducersHandler;
@@ -56,6 +58,7 @@ pub struct LocalBroker {
     pub(super) namespaces: NamespacesHandler,
     pub(super) outboxes: OutboxesHandler,
     pub(super) files: FilesHandler,
+    pub(super) partitions: PartitionsHandler,
     pub(super) pause: PauseHandler,
     pub(super) policies: PoliciesHandler,
     pub(super) producers: ProducersHandler,
@@ -86,6 +89,7 @@ impl LocalBroker {
             namespaces: NamespacesHandler::new(resources),
             outboxes: OutboxesHandler::new(resources),
             files: FilesHandler::new(resources),
+            partitions: PartitionsHandler::new(resources),
             pause: PauseHandler::new(resources),
             policies: PoliciesHandler::new(resources),
             producers: ProducersHandler::new(resources),
@@ -164,4 +168,7 @@ pub trait Handler: Operation<Message: PermissionRule> {
     /// Calls the operation's handler without checking permissions. Protocol front ends must use
     /// [`LocalBroker::execute`] instead.
     fn handle<'a>(self, broker: &'a LocalBroker, call: &'a CallContext) -> Handling<'a, Self::Response>;
+
+    /// Executes the operation in a partitioned namespace. Each partition authorizes its part.
+    fn coordinate(self, coordinator: Coordinator) -> BoxFuture<'static, Result<Self::Response, Status>>;
 }

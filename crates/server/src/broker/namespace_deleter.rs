@@ -42,14 +42,14 @@ impl NamespaceDeleter {
     /// [`NamespaceError::StillDeleting`] if they stop responding during the deletion.
     pub async fn delete(&self, name: &str) -> Result<bool, RequestError> {
         let catalog = self.catalog().await?;
-        if let Some(record) = catalog.get(name) {
+        for record in &catalog.groups_of(name) {
             // Find out first, so that a deletion that cannot finish does not take the namespace away from some clients.
             let nodes = self.catalog_sync.confirm(|node_id| record.is_on(node_id)).await;
             if could_commit(record, &nodes) {
                 return Err(NamespaceError::Undeletable { name: name.to_owned(), nodes }.into());
             }
         }
-        let existed = catalog.get(name).or(catalog.get_deleting(name)).is_some();
+        let existed = !catalog.groups_of(name).is_empty() || !catalog.deleting_groups_of(name).is_empty();
         if existed || name == dwell_proto::DEFAULT_NAMESPACE {
             self.executor.propose(Command::DeleteNamespace(DeleteNamespace { name: name.to_owned() })).await?;
             self.finish(name).await?;
@@ -59,13 +59,20 @@ impl NamespaceDeleter {
 
     /// Finishes the deletion of the namespace `name`, if one is in progress.
     pub async fn finish(&self, name: &str) -> Result<(), RequestError> {
-        let Some(record) = self.catalog().await?.get_deleting(name).cloned() else { return Ok(()) };
-        let mut nodes = self.catalog_sync.confirm(|_| true).await;
-        nodes.retain(|node_id| record.is_on(*node_id));
-        if could_commit(&record, &nodes) {
-            return Err(NamespaceError::StillDeleting { name: name.to_owned(), nodes }.into());
+        let groups = self.catalog().await?.deleting_groups_of(name);
+        if groups.is_empty() {
+            return Ok(());
         }
-        self.executor.execute(Command::FinishDeletion(FinishDeletion { group_id: record.group_id })).await
+
+        let unconfirmed = self.catalog_sync.confirm(|_| true).await;
+        for record in groups {
+            let nodes: Vec<_> = unconfirmed.iter().copied().filter(|node_id| record.is_on(*node_id)).collect();
+            if could_commit(&record, &nodes) {
+                return Err(NamespaceError::StillDeleting { name: name.to_owned(), nodes }.into());
+            }
+            self.executor.execute(Command::FinishDeletion(FinishDeletion { group_id: record.group_id })).await?;
+        }
+        Ok(())
     }
 
     /// Finishes interrupted deletions while this node is the leader. Runs until the system group stops.
@@ -78,7 +85,7 @@ impl NamespaceDeleter {
             }
             let catalog = self.cluster_view.catalog();
             for record in catalog.deleting() {
-                if let Err(error) = self.finish(&record.name).await {
+                if let Err(error) = self.finish(record.namespace()).await {
                     tracing::debug!(%error, "failed to finish the deletion of a namespace");
                 }
             }

@@ -104,12 +104,14 @@ impl HealthMonitor {
 
         let catalog = self.cluster_view.catalog();
         let leads = self.cluster_view.leads();
-        for record in catalog.namespaces().filter(|record| is_whole_cluster || record.group_id == subject.group_id) {
+        // The status of a partition covers its whole namespace.
+        let namespace = catalog.by_group_id(subject.group_id).map(|record| record.namespace());
+        for record in catalog.namespaces().filter(|record| is_whole_cluster || Some(record.namespace()) == namespace) {
             let lead = leads.get(&record.group_id);
             namespaces.push(NamespaceFacts {
                 name: record.name.clone(),
                 voter_ids: deciding_voters(record, &leads, &reachable),
-                is_leaderless: is_whole_cluster && lead.is_none(),
+                is_leaderless: record.group_id != subject.group_id && lead.is_none(),
                 has_unhealthy_outbox: lead.is_some_and(|(_, lead)| lead.has_unhealthy_outbox),
             });
         }

@@ -12,6 +12,7 @@ use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_machine::{Refusal, Workload};
+use dwell_partitions::Coordinator;
 use dwell_pools::{Share, Shares};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::externalscaler::external_scaler_server::ExternalScaler;
@@ -19,6 +20,7 @@ use dwell_proto::externalscaler::{
     GetMetricSpecResponse, GetMetricsRequest, GetMetricsResponse, IsActiveResponse, MetricSpec, MetricValue,
     ScaledObjectRef,
 };
+use dwell_proto::peer::{GetWorkloadRequest, GetWorkloadResponse};
 use dwell_proto::v1::ErrorReason;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -73,7 +75,7 @@ pub struct Scaler {
 /// The state of one [`ExternalScaler::stream_is_active`] stream.
 struct Watch {
     scaler: Scaler,
-    namespace: String,
+    scaled: Scaled,
     scaling: Scaling,
     polls: Interval,
     /// The last value sent to the client.
@@ -81,6 +83,13 @@ struct Watch {
     /// The user that the stream's resource usage counts against.
     fairness_key: FairnessKey,
     _watched: Share<FairnessKey>,
+}
+
+/// The namespace of a scaled object.
+struct Scaled {
+    name: String,
+    /// Set if the namespace has partitions. Their leaders answer, because no node may have them all.
+    coordinator: Option<Coordinator>,
 }
 
 /// This node's replica of a namespace.
@@ -141,7 +150,7 @@ impl Scaler {
     }
 
     /// Authorizes a request and returns its namespace.
-    fn authorize<R>(&self, request: &Request<R>, object: &ScaledObjectRef) -> Result<String, Status> {
+    fn authorize<R>(&self, request: &Request<R>, object: &ScaledObjectRef) -> Result<Scaled, Status> {
         let call = request
             .extensions()
             .get::<CallContext>()
@@ -153,7 +162,28 @@ impl Scaler {
         let caller =
             call.caller.clone().within(namespace).audited("/externalscaler.ExternalScaler", Class::Status, None);
         caller.authorize(object).inspect_err(|status| caller.audit().fail(status))?;
-        Ok(namespace.to_owned())
+        let coordinator = request.extensions().get::<Option<Coordinator>>().cloned().flatten();
+        Ok(Scaled { name: namespace.to_owned(), coordinator })
+    }
+
+    async fn workload(&self, scaled: &Scaled, scaling: &Scaling) -> Result<Workload, RequestError> {
+        let Some(coordinator) = &scaled.coordinator else {
+            return self.replica(&scaled.name).await?.workload(scaling).await;
+        };
+        let mut total = Workload::default();
+        for queue in &scaling.queues {
+            let request = GetWorkloadRequest { queue: queue.clone(), lead_time_ms: scaling.lead_time_ms };
+            let GetWorkloadResponse { waiting, leased, blocked } = coordinator.get_workload(request).await?;
+            total = total + Workload { waiting, leased, blocked };
+        }
+        Ok(total)
+    }
+
+    async fn needs_any(&self, scaled: &Scaled, scaling: &Scaling) -> Result<bool, RequestError> {
+        match scaled.coordinator {
+            Some(_) => Ok(workload::is_active(self.workload(scaled, scaling).await?, scaling)),
+            None => self.replica(&scaled.name).await?.needs_any(scaling).await,
+        }
     }
 
     async fn replica(&self, namespace: &str) -> Result<Replica, RequestError> {
@@ -169,7 +199,7 @@ impl Scaler {
             .system
             .executor
             .group()
-            .read(Consistency::Stale, move |machine| machine.catalog().get(&name).is_some());
+            .read(Consistency::Stale, move |machine| !machine.catalog().groups_of(&name).is_empty());
         if !is_known.await? {
             return Err(RequestError::no_namespace(namespace));
         }
@@ -180,23 +210,23 @@ impl Scaler {
 
     async fn answer_is_active(
         &self,
-        namespace: &str,
+        namespace: &Scaled,
         object: ScaledObjectRef,
     ) -> Result<IsActiveResponse, RequestError> {
         let scaling = validate::scaling(object)?;
-        Ok(IsActiveResponse { result: self.replica(namespace).await?.needs_any(&scaling).await? })
+        Ok(IsActiveResponse { result: self.needs_any(namespace, &scaling).await? })
     }
 
     async fn answer_metrics(
         &self,
-        namespace: &str,
+        namespace: &Scaled,
         request: GetMetricsRequest,
     ) -> Result<GetMetricsResponse, RequestError> {
         if request.metric_name != METRIC_NAME {
             return Err(Invalid { field: "metricName".into(), problem: format!("must be `{METRIC_NAME}`") }.into());
         }
         let scaling = validate::scaling(request.scaled_object_ref.unwrap_or_default())?;
-        let messages = workload::metric(self.replica(namespace).await?.workload(&scaling).await?, &scaling);
+        let messages = workload::metric(self.workload(namespace, &scaling).await?, &scaling);
         let value = MetricValue {
             metric_name: METRIC_NAME.to_owned(),
             metric_value: signed(messages),
@@ -205,7 +235,7 @@ impl Scaler {
         Ok(GetMetricsResponse { metric_values: vec![value] })
     }
 
-    fn watch(&self, namespace: String, object: ScaledObjectRef) -> Result<Watch, RequestError> {
+    fn watch(&self, scaled: Scaled, object: ScaledObjectRef) -> Result<Watch, RequestError> {
         let scaling = validate::scaling(object)?;
         let fairness_key = fairness_key();
         let Some(watched) = self.watched.take(fairness_key, scaling.queues.len()) else {
@@ -219,7 +249,7 @@ impl Scaler {
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.metrics.streams.inc();
-        Ok(Watch { scaler: self.clone(), namespace, scaling, polls, last_sent: None, fairness_key, _watched: watched })
+        Ok(Watch { scaler: self.clone(), scaled, scaling, polls, last_sent: None, fairness_key, _watched: watched })
     }
 
     fn counted<T>(&self, answer: Result<T, RequestError>) -> Result<Response<T>, Status> {
@@ -308,8 +338,7 @@ impl Watch {
                 _ = self.polls.tick() => {}
             }
             // Look up the replica on every poll, because it may have moved to another node.
-            let replica = self.scaler.replica(&self.namespace).await?;
-            let is_active = on_behalf_of(self.fairness_key, replica.needs_any(&self.scaling)).await?;
+            let is_active = on_behalf_of(self.fairness_key, self.scaler.needs_any(&self.scaled, &self.scaling)).await?;
             if self.last_sent.replace(is_active) != Some(is_active) {
                 return Ok(Some(is_active));
             }

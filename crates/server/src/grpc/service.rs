@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use dwell_consensus::identity::ClusterIdentity;
-use dwell_consensus::raft::leadership::Leadership;
+use dwell_consensus::types::NodeAddress;
+use dwell_partitions::Coordinator;
 use dwell_proto::metadata;
 use dwell_proto::v1::ErrorReason;
 use futures::future::BoxFuture;
@@ -28,6 +29,7 @@ use crate::broker::resources::Resources;
 use crate::router::admit::{Admitted, Router, holding};
 use crate::router::call::{Call, RequestLimit};
 use crate::router::forward::cluster_header;
+use crate::router::node_broker::NodeBroker;
 use crate::status::{finalize, unavailable};
 
 /// The adapter between gRPC and the [`Router`].
@@ -109,7 +111,13 @@ impl GrpcService {
             && response.headers_mut().remove(metadata::CLUSTER).is_none()
             && admitted.call.named_namespace() == admitted.call.target_namespace()
         {
-            set_leader_headers(&leadership.borrow(), self.identity.id(), response.headers_mut());
+            let destination = match admitted.target.partitions {
+                // A client would abandon the stream that it has just opened, and send its requests again.
+                Some(_) if admitted.call.is_stream() => None,
+                Some(_) => self.router.coordinator_for(&admitted.call),
+                None => leadership.borrow().leader.clone().map(|(_, address)| address),
+            };
+            set_leader_headers(destination, self.identity.id(), response.headers_mut());
         }
         // Do not wrap the body of a headers-only response, because its HEADERS frame must carry the END_STREAM flag.
         if response.body().is_end_stream() {
@@ -155,31 +163,40 @@ impl GrpcService {
         let call = &admitted.call;
         let principal = admitted.call.principal();
         let hop = if port == Port::Client { Hop::Direct } else { Hop::FromFollower };
-        if admitted.target.local.is_some() {
+        if admitted.target.local.is_some() || admitted.target.partitions.is_some() {
             requests = Body::new(self.in_flight.meter_requests(principal.clone(), call.is_stream(), hop, requests));
         }
+        let mut scaled = None;
         if port == Port::Client
             && call.is_scaler()
             && let Some(name) = peek_namespace(call, &mut requests).await?
-            && let Some(target) = self.router.remote_namespace(&name)
         {
-            admitted.target = target;
+            if let Some(count) = self.router.partitions_of(&name) {
+                scaled = Some(NodeBroker::coordinator(&self.router, &call.within(&name)?, count)?);
+            } else if let Some(target) = self.router.remote_namespace(&name) {
+                admitted.target = target;
+            }
         }
-        let Some(broker) = admitted.target.local.take() else {
-            return Ok(self.router.forward(admitted, requests).await);
+        let executor = match (admitted.target.local.take(), admitted.target.partitions) {
+            (Some(broker), _) => {
+                Executor::Local { context: admitted.context(&broker, Encoding::Protobuf, deadline), broker }
+            }
+            (None, Some(count)) => Executor::Coordinator(NodeBroker::coordinator(&self.router, call, count)?),
+            (None, None) => return Ok(self.router.forward(admitted, requests).await),
         };
-        let context = admitted.context(&broker, Encoding::Protobuf, deadline);
         let response = if call.scope().is_some() {
-            let execution =
-                dispatch(call.path(), Execution { broker, context: context?, requests, limit: admitted.limit });
+            let execution = dispatch(call.path(), Execution { executor, requests, limit: admitted.limit });
             let mut response =
                 Response::new(execution.ok_or_else(|| ErrorReason::Unsupported.status("unknown method"))?.await?);
             response.headers_mut().insert(header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
             response
         } else {
             let mut request = call.to_grpc(requests);
-            if call.is_scaler() {
+            if call.is_scaler()
+                && let Executor::Local { context, .. } = executor
+            {
                 request.extensions_mut().insert(context?);
+                request.extensions_mut().insert(scaled);
             }
             self.in_flight.call(&principal, deadline, self.call_standard_service(request)).await?
         };
@@ -197,23 +214,43 @@ impl GrpcService {
     }
 }
 
+/// The component that executes an RPC on this node.
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+enum Executor {
+    /// The context is an error for a call without credentials, which only a public service accepts.
+    Local {
+        broker: Arc<LocalBroker>,
+        context: Result<CallContext, Status>,
+    },
+    Coordinator(Coordinator),
+}
+
 /// An RPC to execute on this node. The request body is decoded once the operation type is known.
 struct Execution {
-    broker: Arc<LocalBroker>,
-    context: CallContext,
+    executor: Executor,
     requests: Body,
     limit: RequestLimit,
 }
 
 impl Visitor<BoxFuture<'static, Result<Body, Status>>> for Execution {
     fn visit<O: Handler>(self) -> BoxFuture<'static, Result<Body, Status>> {
-        let output = self.broker.execute::<O>(self.context, codec::decode(self.requests, self.limit));
-        Box::pin(async move { output.await.map(codec::encode) })
+        let requests = codec::decode(self.requests, self.limit);
+        match self.executor {
+            Executor::Local { broker, context: Ok(context) } => {
+                let output = broker.execute::<O>(context, requests);
+                Box::pin(async move { output.await.map(codec::encode) })
+            }
+            Executor::Local { context: Err(status), .. } => Box::pin(std::future::ready(Err(status))),
+            Executor::Coordinator(coordinator) => Box::pin(async move {
+                let response = O::from_messages(requests).await?.coordinate(coordinator).await?;
+                Ok(codec::encode::<O::Response>(response.into()))
+            }),
+        }
     }
 }
 
-fn set_leader_headers(leadership: &Leadership, cluster_id: Option<u64>, headers: &mut HeaderMap) {
-    if let Some((_, address)) = &leadership.leader
+fn set_leader_headers(destination: Option<NodeAddress>, cluster_id: Option<u64>, headers: &mut HeaderMap) {
+    if let Some(address) = destination
         && let Ok(value) = HeaderValue::from_str(&address.client)
     {
         headers.insert(metadata::LEADER, value);

@@ -134,7 +134,7 @@ impl ReplicaState {
         peer_reports: &PeerReports,
         members: &Members,
     ) {
-        namespace.set_quotas(record.quotas);
+        namespace.set_quotas(record.own_quotas());
         let term = {
             let leadership = group.leadership.borrow();
             leadership.is_local.then_some(leadership.term)

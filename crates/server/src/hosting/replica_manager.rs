@@ -174,6 +174,7 @@ impl ReplicaManager {
             clock: clock.clone(),
             effects: dispatcher.clone(),
             timer_gate: owner_gate.for_timers(),
+            partition: record.partition,
         };
         let group = system.group.start_replica(options, &registry).await?;
         dispatcher.follow(group.leadership.clone());
@@ -186,7 +187,7 @@ impl ReplicaManager {
             group.hibernation().timers().clone(),
         );
         group.spawn(recovery::complete(group.clone(), self.storage.clone(), self.recovery.clone()));
-        let namespace = Namespace::new(&record.name, record.quotas);
+        let namespace = Namespace::of(record);
         let access = system.access.within(&record.name);
         group.spawn(count_usage(group.clone(), namespace.clone()));
         let resources = Resources {

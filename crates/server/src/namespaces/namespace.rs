@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use dwell_machine::{Growth, Quotas, Usage};
+use dwell_machine::{Growth, NamespaceRecord, Partition, Quotas, Usage, namespace_of};
 use dwell_proto::DEFAULT_NAMESPACE;
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, watch};
@@ -13,7 +13,10 @@ use tokio::sync::{RwLock, watch};
 pub struct Namespace(Arc<Inner>);
 
 struct Inner {
-    name: String,
+    group_name: String,
+    /// The length of the namespace's own name in `group_name`.
+    name_bytes: usize,
+    partition: Option<Partition>,
     accounting: Mutex<Accounting>,
     /// Whether the message quota or the byte quota has been reached. The value is cached so that the publish path can
     /// read it without taking the lock.
@@ -112,9 +115,20 @@ impl Default for Namespace {
 impl Namespace {
     /// Creates a namespace with zero recorded usage.
     pub fn new(name: &str, quotas: Quotas) -> Namespace {
+        Namespace::with_partition(name, None, quotas)
+    }
+
+    /// Creates the namespace, or the partition, that a record of the catalog describes.
+    pub fn of(record: &NamespaceRecord) -> Namespace {
+        Namespace::with_partition(&record.name, record.partition, record.own_quotas())
+    }
+
+    fn with_partition(group_name: &str, partition: Option<Partition>, quotas: Quotas) -> Namespace {
         let accounting = Mutex::new(Accounting { quotas, usage: Usage::default() });
         Namespace(Arc::new(Inner {
-            name: name.to_owned(),
+            group_name: group_name.to_owned(),
+            name_bytes: namespace_of(group_name).len(),
+            partition,
             accounting,
             is_full: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),
@@ -124,9 +138,19 @@ impl Namespace {
         }))
     }
 
-    /// Returns the name of the namespace.
+    /// Returns the name of the namespace, as clients use it.
     pub fn name(&self) -> &str {
-        &self.0.name
+        &self.0.group_name[..self.0.name_bytes]
+    }
+
+    /// Returns the name of the Raft group, as operators see it. That of a partition ends with its index.
+    pub fn group_name(&self) -> &str {
+        &self.0.group_name
+    }
+
+    /// Returns the partition that this replica belongs to, if the namespace has partitions.
+    pub fn partition(&self) -> Option<Partition> {
+        self.0.partition
     }
 
     /// Returns whether this is the `default` namespace, which is stored in the system Raft group.
@@ -220,7 +244,7 @@ impl Namespace {
         if limit == 0 || used < limit {
             return Ok(());
         }
-        Err(QuotaReached { namespace: self.name().to_owned(), quota, used, limit })
+        Err(QuotaReached { namespace: self.group_name().to_owned(), quota, used, limit })
     }
 }
 

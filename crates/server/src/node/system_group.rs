@@ -82,6 +82,7 @@ impl SystemGroup {
             clock: clock.clone(),
             effects: dispatcher.clone(),
             timer_gate: owner_gate.for_timers(),
+            partition: None,
             identity: identity.clone(),
         };
         let started = Group::start(options, config.first_members(), announcer.clone(), registry).await;

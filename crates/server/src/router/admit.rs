@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::raft::leadership::Tenure;
+use dwell_consensus::types::NodeAddress;
+use dwell_partitions::PublishCheck;
 use dwell_pools::Share;
 use dwell_proto::api::MessageStream;
 use dwell_proto::metadata;
@@ -25,7 +28,9 @@ use crate::broker::local::LocalBroker;
 use crate::broker::output::Encoding;
 use crate::broker::replicas::Replicas;
 use crate::broker::resources::Resources;
+use crate::broker::validate::{self, Limits};
 use crate::config::Config;
+use crate::lifecycle::shutdown::Shutdown;
 use crate::router::call::{Call, RequestLimit};
 use crate::router::fence::Fences;
 use crate::router::forward::Forwarder;
@@ -43,6 +48,9 @@ pub struct Router {
     forwarder: Forwarder,
     request_bytes_max: usize,
     trusted_proxies: TrustedProxies,
+    limits: Limits,
+    clock: ClusterClock,
+    pub(super) stopping: Shutdown,
 }
 
 /// The user for whom the node itself makes a call. It is a request extension, so no client can set it.
@@ -83,6 +91,9 @@ impl Router {
             forwarder: Forwarder::new(system, peers, &MemoryBudget::new(config)),
             request_bytes_max: config.request_bytes_max,
             trusted_proxies: config.proxies(),
+            limits: system.limits,
+            clock: system.clock.clone(),
+            stopping: system.stopping.clone(),
         })
     }
 
@@ -131,6 +142,29 @@ impl Router {
         Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot })
     }
 
+    /// Routes a coordinator's call to a partition. The client's own call holds the login, the slot and the fence.
+    pub(super) async fn admit_part(&self, mut call: Call) -> Result<Admitted, Status> {
+        let (mut target, catalog) = self.targets.resolve(&mut call).await?;
+        if call.needs_leader() && !target.leadership.borrow().is_local {
+            target.local = None;
+        }
+        let permit = Permit { login: None, catalog: catalog.map(Arc::new), changes_users: false, is_long_lived: false };
+        Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot: None })
+    }
+
+    /// Returns the check that a partition would make of a publish by the user of `call`.
+    pub(super) fn publish_check(&self, call: &Call) -> Result<PublishCheck, Status> {
+        let access = self.access.within(&call.named_namespace().unwrap_or_default());
+        let caller = Caller::new(call.metadata(), &access)?;
+        let limits = self.limits;
+        let clock = self.clock.clone();
+        Ok(Arc::new(move |request| {
+            caller.authorize(request)?;
+            validate::publish(request.clone(), &limits, clock.now_ms()).map_err(RequestError::from)?;
+            Ok(())
+        }))
+    }
+
     async fn authenticate(&self, call: &mut Call) -> Result<Option<Login>, Status> {
         if !self.access.is_on() || call.is_diagnostic() {
             return Login::verify(&self.access, &mut call.head).await;
@@ -155,6 +189,16 @@ impl Router {
     /// Returns the routing target for a namespace that exists but has no replica on this node.
     pub fn remote_namespace(&self, name: &str) -> Option<Target> {
         self.targets.remote_namespace(name)
+    }
+
+    /// Returns the number of partitions of a namespace, if it has any.
+    pub fn partitions_of(&self, namespace: &str) -> Option<usize> {
+        self.targets.partitions_of(namespace)
+    }
+
+    /// Returns the node that should coordinate a client's calls to partitioned namespaces.
+    pub fn coordinator_for(&self, call: &Call) -> Option<NodeAddress> {
+        self.targets.coordinator_for(call.head.extensions().get::<Remote>()?.address?.ip())
     }
 
     /// Forwards an RPC and its encoded request body to the leader, or to the member that the call names.

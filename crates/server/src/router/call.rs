@@ -1,7 +1,9 @@
 //! The properties of an RPC that are known before its body is read: the method, the metadata and the client.
 
+use dwell_consensus::types::GroupId;
 use dwell_machine::limits::HEADERS_BYTES_MAX;
-use dwell_proto::v1::ErrorReason;
+use dwell_proto::api::Operation as _;
+use dwell_proto::v1::{ErrorReason, GetPauseStatusRequest, TransferLeaderRequest};
 use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use dwell_transport::Remote;
 use http::{HeaderMap, HeaderValue, Method, Request, header};
@@ -24,6 +26,10 @@ pub struct Call {
     pub(super) head: Request<()>,
     profile: Option<Profile>,
 }
+
+/// The partition in which the node itself makes a call. It is a request extension, so no client can set it.
+#[derive(Clone, Copy)]
+pub(super) struct InPartition(pub usize);
 
 struct ProfileOf;
 
@@ -72,6 +78,14 @@ impl Call {
         }
     }
 
+    /// Returns the same call for another namespace.
+    pub fn within(&self, namespace: &str) -> Result<Call, Status> {
+        let name = HeaderValue::from_str(namespace).map_err(|_| ErrorReason::InvalidRequest.status("bad namespace"))?;
+        let mut call = self.clone();
+        call.head.headers_mut().insert(metadata::NAMESPACE, name);
+        Ok(call)
+    }
+
     /// Converts the call to a gRPC request.
     pub fn to_grpc(&self, body: Body) -> Request<Body> {
         let mut request = self.head.clone().map(|()| body);
@@ -96,6 +110,22 @@ impl Call {
     /// Returns the namespace whose Raft group executes the call, or `None` if the system Raft group executes it.
     pub fn target_namespace(&self) -> Option<String> {
         if matches!(self.scope()?, Scope::System | Scope::Accounts) { None } else { self.named_namespace() }
+    }
+
+    /// Returns the Raft group that the call has been routed to, unless that is the system group.
+    pub(super) fn group_id(&self) -> Option<GroupId> {
+        self.metadata().get(metadata::GROUP)?.to_str().ok()?.parse().ok()
+    }
+
+    /// Returns whether the operation concerns one Raft group rather than its messages, so that a client can address a
+    /// partition by its own name.
+    pub(super) fn is_about_group(&self) -> bool {
+        self.is_for_any_node() || [TransferLeaderRequest::PATH, GetPauseStatusRequest::PATH].contains(&self.path())
+    }
+
+    /// Returns whether the operation reports on the node, so that any partition of a namespace gives the answer.
+    pub(super) fn is_about_node(&self) -> bool {
+        self.scope() == Some(Scope::Replica) && !self.is_about_own_replica()
     }
 
     /// Returns whether only the leader can execute the call.

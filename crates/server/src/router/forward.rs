@@ -126,7 +126,7 @@ impl Forwarder {
     /// would never respond.
     pub async fn forward(&self, call: &Call, tenure: Tenure, body: Body) -> Response<Body> {
         let Some((_, address)) = &tenure.leadership().leader.clone() else {
-            let of = call.target_namespace().map(|name| format!(" of namespace `{name}`")).unwrap_or_default();
+            let of = self.group_name(call).map(|name| format!(" of namespace `{name}`")).unwrap_or_default();
             let message = format!("there is no leader{of} at the moment{}", self.outage_suffix(call));
             let mut failure = Failure::new(ErrorReason::NoLeader, message);
             if let Some(name) = call.target_namespace() {
@@ -143,7 +143,13 @@ impl Forwarder {
     }
 
     fn outage_suffix(&self, call: &Call) -> String {
-        outage_suffix(&self.cluster_view, call.target_namespace().as_deref())
+        outage_suffix(&self.cluster_view, self.group_name(call).as_deref())
+    }
+
+    /// Returns the name of the call's namespace, or of its partition. Returns `None` for the system group.
+    fn group_name(&self, call: &Call) -> Option<String> {
+        let record = call.group_id().and_then(|group_id| self.cluster_view.catalog().by_group_id(group_id).cloned());
+        record.map(|record| record.name.clone()).or_else(|| call.target_namespace())
     }
 
     async fn send(&self, call: &Call, address: &NodeAddress, mut tenure: Tenure, body: Body) -> Response<Body> {

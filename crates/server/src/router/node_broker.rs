@@ -8,7 +8,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
-use dwell_proto::api::{MessageStream, Payload, ResponseFuture, Serve};
+use dwell_machine::Partition;
+use dwell_partitions::Coordinator;
+use dwell_proto::api::{Broker, MessageStream, Payload, ResponseFuture, Serve};
 use dwell_proto::metadata::FORWARDED_FOR;
 use dwell_proto::v1::ErrorReason;
 use dwell_transport::{Remote, WriteGate};
@@ -25,15 +27,26 @@ use tonic::{Request, Response, Status};
 use crate::broker::local::{Handler, LocalBroker};
 use crate::broker::output::{Content, Encoding, HandlerOutput};
 use crate::router::admit::{ActingUser, Admitted, Router, holding};
-use crate::router::call::{Call, RequestLimit};
+use crate::router::call::{Call, InPartition, RequestLimit};
 use crate::status::unavailable;
 
 /// A [`dwell_proto::api::Broker`] for a single client. It either executes calls locally or forwards them to the leader.
 #[derive(Clone)]
 pub struct NodeBroker {
     router: Arc<Router>,
-    client: Remote,
-    acting_user: Option<ActingUser>,
+    origin: Origin,
+    /// The partition that the calls go to, instead of a coordinator.
+    partition: Option<InPartition>,
+}
+
+/// The party for whom a broker makes its calls.
+#[derive(Clone)]
+enum Origin {
+    Client(Remote),
+    /// The node itself, with a user's permissions.
+    Node(ActingUser),
+    /// A call that this node has admitted, and coordinates.
+    Coordinated(Arc<Call>),
 }
 
 impl<O: Handler> Serve<O> for NodeBroker {
@@ -45,12 +58,30 @@ impl<O: Handler> Serve<O> for NodeBroker {
 impl NodeBroker {
     /// Creates the broker for a client with this address and certificate.
     pub fn new(router: Arc<Router>, client: Remote) -> NodeBroker {
-        NodeBroker { router, client, acting_user: None }
+        NodeBroker { router, origin: Origin::Client(client), partition: None }
     }
 
     /// Creates a broker through which the node itself works with the permissions of `user`, without credentials.
     pub fn acting_as(router: Arc<Router>, user: &str) -> NodeBroker {
-        NodeBroker { router, client: Remote::default(), acting_user: Some(ActingUser(user.into())) }
+        NodeBroker { router, origin: Origin::Node(ActingUser(user.into())), partition: None }
+    }
+
+    /// Confines the broker to one partition of the namespace that each call names.
+    pub fn in_partition(self, partition: Option<Partition>) -> NodeBroker {
+        NodeBroker { partition: partition.map(|partition| InPartition(partition.index as usize)), ..self }
+    }
+
+    /// Returns the coordinator of an admitted call to a namespace with `count` partitions.
+    pub fn coordinator(router: &Arc<Router>, call: &Call, count: usize) -> Result<Coordinator, Status> {
+        let origin = Origin::Coordinated(Arc::new(call.clone()));
+        let broker = |index| -> Arc<dyn Broker> {
+            Arc::new(NodeBroker { router: router.clone(), origin: origin.clone(), partition: Some(InPartition(index)) })
+        };
+        Ok(Coordinator::new(
+            (0..count).map(broker).collect(),
+            router.publish_check(call)?,
+            router.stopping.drain_token(),
+        ))
     }
 
     async fn call<O: Handler>(self, request: Request<O>) -> Result<Response<O::Response>, Status> {
@@ -58,11 +89,19 @@ impl NodeBroker {
         // Use a new `WriteGate` for each call. A gate can close if the server process is suspended, which fails the
         // call. If the gate were reused, the retry would fail too.
         let gate = WriteGate::default();
-        let mut admitted = self.router.admit(self.describe(O::PATH, metadata, gate.clone())).await?;
+        let call = self.describe(O::PATH, metadata, gate.clone());
+        let mut admitted = match self.origin {
+            Origin::Coordinated(_) => self.router.admit_part(call).await?,
+            Origin::Client(_) | Origin::Node(_) => self.router.admit(call).await?,
+        };
         let permit = admitted.permit.clone();
         let slot = admitted.slot.take();
         let responses = match admitted.target.local.take() {
             Some(broker) => permit.guard(execute(broker, admitted, request)).await?,
+            None if let Some(count) = admitted.target.partitions => {
+                let coordinator = NodeBroker::coordinator(&self.router, &admitted.call, count)?;
+                permit.guard(coordinate(coordinator, admitted, request)).await?
+            }
             None => {
                 let leader = self.leader(admitted);
                 permit.guard(O::call(&*leader, Request::new(request))).await?.into_inner().into_messages()
@@ -73,20 +112,34 @@ impl NodeBroker {
     }
 
     fn describe(&self, path: &'static str, metadata: MetadataMap, gate: WriteGate) -> Call {
-        // A broker without an address is shared by a user's AMQP connections, so the gateway names one in each call.
-        let address = self.client.address.or_else(|| metadata.get(FORWARDED_FOR)?.to_str().ok()?.parse().ok());
         let mut head = http::Request::new(());
+        let client = match &self.origin {
+            Origin::Coordinated(call) => {
+                head = call.head.clone();
+                None
+            }
+            Origin::Client(client) => Some(client.clone()),
+            Origin::Node(user) => {
+                head.extensions_mut().insert(user.clone());
+                Some(Remote::default())
+            }
+        };
+        if let Some(client) = client {
+            // A broker without an address is shared by a user's AMQP connections, so the gateway names one in each call.
+            let address = client.address.or_else(|| metadata.get(FORWARDED_FOR)?.to_str().ok()?.parse().ok());
+            *head.headers_mut() = metadata.into_headers();
+            head.extensions_mut().insert(Remote { address, write_gate: gate, ..client });
+        }
+
         *head.uri_mut() = http::Uri::from_static(path);
-        *head.headers_mut() = metadata.into_headers();
-        head.extensions_mut().insert(Remote { address, write_gate: gate, ..self.client.clone() });
-        if let Some(user) = &self.acting_user {
-            head.extensions_mut().insert(user.clone());
+        if let Some(partition) = self.partition {
+            head.extensions_mut().insert(partition);
         }
         Call::new(head)
     }
 
     /// Returns a broker that forwards this call to the leader.
-    fn leader(self, admitted: Admitted) -> Arc<dyn dwell_proto::api::Broker> {
+    fn leader(self, admitted: Admitted) -> Arc<dyn Broker> {
         let admitted = Arc::new(admitted);
         dwell_proto::api::over_grpc(Arc::new(move |request| {
             let router = self.router.clone();
@@ -119,6 +172,16 @@ async fn execute<O: Handler>(
         HandlerOutput::Metered(contents) => MessageStream::new(contents.map(|content| unpack(content?)).try_flatten()),
     };
     Ok(holding(responses, open))
+}
+
+async fn coordinate<O: Handler>(
+    coordinator: Coordinator,
+    admitted: Admitted,
+    request: O,
+) -> Result<MessageStream<<O::Response as Payload>::Message>, Status> {
+    let (requests, open) = cancellable(limited(request.into_messages(), admitted.limit));
+    let request = O::from_messages(admitted.permit.guard_requests(requests)).await?;
+    Ok(holding(request.coordinate(coordinator).await?.into_messages(), open))
 }
 
 fn limited<M: Message + 'static>(requests: MessageStream<M>, limit: RequestLimit) -> MessageStream<M> {

@@ -1,11 +1,14 @@
 //! Finds the Raft group that must execute a call, along with the group's leader and local replica.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Group;
 use dwell_consensus::raft::leadership::Leadership;
-use dwell_consensus::types::{GroupId, NodeAddress};
+use dwell_consensus::types::{GroupId, NodeAddress, NodeId};
+use dwell_machine::{Catalog, NamespaceRecord, namespace_of};
 use dwell_proto::metadata;
 use dwell_proto::v1::ErrorReason;
 use http::HeaderValue;
@@ -19,7 +22,7 @@ use crate::broker::profile::Scope;
 use crate::broker::replicas::Replicas;
 use crate::broker::resources::Resources;
 use crate::namespaces::cluster_view::ClusterView;
-use crate::router::call::Call;
+use crate::router::call::{Call, InPartition};
 use crate::router::permit::CatalogPermit;
 use crate::status::unavailable;
 
@@ -32,6 +35,8 @@ pub struct Target {
     pub(super) absent_replica: Option<AbsentReplica>,
     /// The member to forward the call to instead of the leader.
     pub(super) member: Option<NodeAddress>,
+    /// The number of partitions, if this node must coordinate the call.
+    pub partitions: Option<usize>,
 }
 
 /// The routing target of an RPC. If the RPC depends on this node's copy of the namespaces or users, this includes
@@ -48,7 +53,13 @@ pub(super) struct Targets {
 
 impl Target {
     fn local(broker: &Arc<LocalBroker>, group: &Group) -> Target {
-        Target { leadership: group.leadership.clone(), local: Some(broker.clone()), absent_replica: None, member: None }
+        Target {
+            leadership: group.leadership.clone(),
+            local: Some(broker.clone()),
+            absent_replica: None,
+            member: None,
+            partitions: None,
+        }
     }
 }
 
@@ -88,18 +99,22 @@ impl Targets {
             return self.resolve_system(call).await;
         };
         let permit = if call.is_diagnostic() { None } else { Some(self.permit(None).await?) };
-        let record = match self.cluster_view.catalog().get(&name) {
-            Some(record) => record.clone(),
-            None => {
-                // The namespace may be so new that the local catalog does not list it yet, so check the leader's
-                // catalog.
-                let catalog = self.cluster_view.current().await;
-                let catalog = catalog.ok_or_else(|| unavailable("cannot look up the namespace: there is no leader"))?;
-                catalog.get(&name).cloned().ok_or_else(|| RequestError::no_namespace(&name))?
-            }
-        };
-        call.head.headers_mut().insert(metadata::GROUP, record.group_id.into());
+        let mut groups = groups_named(&self.cluster_view.catalog(), &name, call);
+        if groups.is_empty() {
+            // The namespace may be so new that the local catalog does not list it yet, so check the leader's catalog.
+            let catalog = self.cluster_view.current().await;
+            let catalog = catalog.ok_or_else(|| unavailable("cannot look up the namespace: there is no leader"))?;
+            groups = groups_named(&catalog, &name, call);
+        }
+
+        let partition = call.head.extensions().get::<InPartition>().map(|partition| partition.0);
+        let record = groups.get(partition.unwrap_or(0)).cloned().ok_or_else(|| RequestError::no_namespace(&name))?;
         let permit = permit.map(|permit| CatalogPermit { group_id: Some(record.group_id), ..permit });
+        if groups.len() > 1 && partition.is_none() && !call.is_about_node() {
+            return Ok((Target { partitions: Some(groups.len()), ..self.remote(record.group_id) }, permit));
+        }
+
+        call.head.headers_mut().insert(metadata::GROUP, record.group_id.into());
         let mut target = self.remote(record.group_id);
         let reported = target.leadership.borrow().clone();
         if let Some(replica) = self.replicas.get(record.group_id)
@@ -131,9 +146,8 @@ impl Targets {
             }
             return self.resolve_system(call).await;
         };
-        let group_id = call.metadata().get(metadata::GROUP).and_then(|id| id.to_str().ok()?.parse::<GroupId>().ok());
-        let group_id = group_id.ok_or_else(|| RequestError::no_namespace(&name))?;
-        let replica = self.replicas.get(group_id).filter(|replica| replica.resources.namespace.name() == name);
+        let group_id = call.group_id().ok_or_else(|| RequestError::no_namespace(&name))?;
+        let replica = self.replicas.get(group_id).filter(|it| it.resources.namespace.name() == namespace_of(&name));
         let replica = replica
             .ok_or_else(|| unavailable("the call was forwarded to a node without a replica of the namespace"))?;
         Ok((Target::local(&replica.broker, &replica.resources.group), Some(self.permit(Some(group_id)).await?)))
@@ -153,6 +167,18 @@ impl Targets {
         Ok((target, permit))
     }
 
+    /// Returns the node that should coordinate the calls from `client`. The choice is the same on all nodes, so that a
+    /// client that follows it stays there, and it moves few clients when the members change.
+    pub(super) fn coordinator_for(&self, client: IpAddr) -> Option<NodeAddress> {
+        let weight = |node_id: NodeId| BuildHasherDefault::<DefaultHasher>::default().hash_one((client, node_id));
+        let members = self.cluster_view.members().into_iter().filter(|(id, _)| self.cluster_view.is_reachable(*id));
+        members.max_by_key(|(node_id, _)| weight(*node_id)).map(|(_, address)| address)
+    }
+
+    pub(super) fn partitions_of(&self, namespace: &str) -> Option<usize> {
+        Some(self.cluster_view.catalog().groups_of(namespace).first()?.partition?.count as usize)
+    }
+
     /// Returns the routing target for a namespace that exists but has no replica on this node.
     pub(super) fn remote_namespace(&self, name: &str) -> Option<Target> {
         let group_id = self.cluster_view.catalog().get(name)?.group_id;
@@ -165,12 +191,21 @@ impl Targets {
             local: None,
             absent_replica: None,
             member: None,
+            partitions: None,
         }
     }
 
     async fn permit(&self, group_id: Option<GroupId>) -> Result<CatalogPermit, RequestError> {
         self.catalog_sync.admit().await?;
         Ok(CatalogPermit { catalog_sync: self.catalog_sync.clone(), cluster_view: self.cluster_view.clone(), group_id })
+    }
+}
+
+/// Returns the Raft groups that a call means by `name`.
+fn groups_named(catalog: &Catalog, name: &str, call: &Call) -> Vec<Arc<NamespaceRecord>> {
+    match catalog.get(name) {
+        Some(record) if record.partition.is_none() || call.is_about_group() => vec![record.clone()],
+        _ => catalog.groups_of(name),
     }
 }
 

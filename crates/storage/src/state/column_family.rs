@@ -51,6 +51,7 @@ impl Family {
             | Table::Producers
             | Table::Positions
             | Table::Files
+            | Table::TopologyChanges
             | Table::FileObjects
             | Table::Outboxes
             | Table::Leases

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use crate::apply::step::{Step, System};
 use crate::command::{
-    BootstrapNode, CreateNamespace, DEFAULT_NAMESPACE, DeleteNamespace, DrainNode, FinishDeletion, PlaceNamespace,
-    Quotas, SettleNamespace, UpdateNamespace,
+    BootstrapNode, CreateNamespace, DEFAULT_NAMESPACE, DeleteNamespace, DrainNode, FinishDeletion, PARTITION_SEPARATOR,
+    Partition, PlaceNamespace, Quotas, SettleNamespace, UpdateNamespace,
 };
 use crate::effect::Effect;
 use crate::limits::{
     ADDRESS_BYTES_MAX, DRAINING_MAX, HOLDERS_MAX, NAME_BYTES_MAX, NAMESPACE_NAME_BYTES_MAX, NAMESPACE_NODES_MAX,
-    NAMESPACE_ZONES_MAX, NAMESPACES_MAX,
+    NAMESPACE_ZONES_MAX, NAMESPACES_MAX, PARTITIONS_MAX,
 };
 use crate::record::NamespaceRecord;
 use crate::refusal::Refusal;
@@ -37,29 +37,36 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
 
     #[cold]
     pub fn create(&mut self, command: CreateNamespace) -> Result<Reply, Refusal> {
-        let CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes, origin, creator } = command;
+        let CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes, origin, creator, partitions } = command;
         check_name(&name)?;
         check_replicas(replicas)?;
         check_zones(&zones)?;
         let differs = |field| Err(Refusal::NamespaceDiffers { namespace: name.clone(), field });
-        match self.catalog.get(&name) {
+        let count = check_partitions(partitions.len(), origin)?;
+        match self.catalog.groups_of(&name).first() {
             // The default namespace always exists. It has a replica on every member rather than a fixed number of
             // replicas, so it never matches the requested replica count.
             None if name == DEFAULT_NAMESPACE => return differs("replicas"),
-            None if self.catalog.get_deleting(&name).is_some() => {
+            None if !self.catalog.deleting_groups_of(&name).is_empty() => {
                 return Err(Refusal::NamespaceDeleting { namespace: name });
             }
             None => {}
             Some(existing) if origin != 0 && existing.origin != origin => return differs("contents"),
             Some(existing) if existing.replicas != replicas => return differs("replicas"),
             Some(existing) if to_set(&existing.zones) != to_set(&zones) => return differs("zones"),
+            Some(existing) if existing.partition.map(|it| it.count) != count => return differs("partitions"),
             Some(existing) => return Ok(namespace_reply(existing, false)),
         }
-        let nodes = bootstrap_node_ids(&bootstrap_nodes)?;
-        if origin != 0 && nodes.len() != 1 {
+
+        let mut groups: Vec<_> = partitions.into_iter().map(|partition| partition.bootstrap_nodes).collect();
+        if groups.is_empty() {
+            groups.push(bootstrap_nodes);
+        }
+        let nodes = groups.iter().map(|nodes| bootstrap_node_ids(nodes)).collect::<Result<Vec<_>, _>>()?;
+        if origin != 0 && nodes[0].len() != 1 {
             return invalid("bootstrap_nodes", "must contain only the node that holds the restored data".to_owned());
         }
-        if self.catalog.namespaces().len() + self.catalog.deleting().len() >= NAMESPACES_MAX {
+        if self.catalog.namespaces().len() + self.catalog.deleting().len() + groups.len() > NAMESPACES_MAX {
             return Err(Refusal::TooManyNamespaces { limit: NAMESPACES_MAX });
         }
 
@@ -68,29 +75,32 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
             self.effects.push(Effect::UsersChanged);
         }
 
-        let record = NamespaceRecord {
-            name,
-            group_id: self.catalog.next_group(self.store),
-            replicas,
-            zones,
-            quotas,
-            bootstrap_nodes,
-            nodes,
-            origin,
-            placed_at_ms: self.now_ms,
-            created_at_ms: self.now_ms,
-            ..NamespaceRecord::default()
-        };
-        let reply = namespace_reply(&record, true);
-        self.put(record);
-        Ok(reply)
+        for (index, (bootstrap_nodes, nodes)) in (0..).zip(groups.into_iter().zip(nodes)) {
+            let record = NamespaceRecord {
+                name: count.map_or_else(|| name.clone(), |_| format!("{name}{PARTITION_SEPARATOR}{index}")),
+                group_id: self.catalog.next_group(self.store),
+                replicas,
+                zones: zones.clone(),
+                quotas,
+                bootstrap_nodes,
+                nodes,
+                origin,
+                placed_at_ms: self.now_ms,
+                created_at_ms: self.now_ms,
+                partition: count.map(|count| Partition { index, count }),
+                ..NamespaceRecord::default()
+            };
+            self.put(record);
+        }
+        Ok(namespace_reply(&self.catalog.groups_of(&name)[0], true))
     }
 
     #[cold]
     pub fn update(&mut self, command: UpdateNamespace) -> Result<Reply, Refusal> {
         check_not_default(&command.name)?;
         command.replicas.map_or(Ok(()), check_replicas)?;
-        let Some(existing) = self.catalog.get(&command.name) else {
+        let groups = self.catalog.groups_of(&command.name);
+        let Some(existing) = groups.first() else {
             return Err(Refusal::NamespaceNotFound { namespace: command.name });
         };
         let quotas = Quotas {
@@ -100,16 +110,19 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
             connections: command.connections_max.unwrap_or(existing.quotas.connections),
         };
         let replicas = command.replicas.unwrap_or(existing.replicas);
-        let record = NamespaceRecord { replicas, quotas, ..NamespaceRecord::clone(existing) };
-        let reply = namespace_reply(&record, false);
-        self.put(record);
-        Ok(reply)
+        for group in &groups {
+            self.put(NamespaceRecord { replicas, quotas, ..NamespaceRecord::clone(group) });
+        }
+        Ok(namespace_reply(&self.catalog.groups_of(&command.name)[0], false))
     }
 
     #[cold]
     pub fn delete(&mut self, command: &DeleteNamespace) -> Result<Reply, Refusal> {
         check_not_default(&command.name)?;
-        let deleted = self.catalog.start_deletion(self.store, &command.name);
+        let mut deleted = false;
+        for group in self.catalog.groups_of(&command.name) {
+            deleted |= self.catalog.start_deletion(self.store, &group.name);
+        }
         if deleted {
             self.effects.push(Effect::CatalogChanged);
             // Revoke the permissions so that a new namespace with the same name does not inherit them.
@@ -218,6 +231,16 @@ fn check_name(name: &str) -> Result<(), Refusal> {
         );
     }
     Ok(())
+}
+
+/// Returns the number of partitions, or `None` for an ordinary namespace.
+fn check_partitions(count: usize, origin: u64) -> Result<Option<u32>, Refusal> {
+    match count {
+        0 => Ok(None),
+        _ if origin != 0 => invalid("partitions", "cannot be set for a restore".to_owned()),
+        2..=PARTITIONS_MAX => Ok(Some(count as u32)),
+        _ => invalid("partitions", format!("must be from 2 to {PARTITIONS_MAX}, not {count}")),
+    }
 }
 
 fn check_replicas(replicas: u32) -> Result<(), Refusal> {

@@ -46,6 +46,9 @@ pub fn attach(step: &mut Step<'_, impl Store>, command: &Attach) -> ApplyResult 
     } else {
         dispatch::run(step, queue_id)?;
     }
+    if command.is_pulled {
+        step.scratch.pulled.insert(consumer);
+    }
     Ok(Reply::Attached { consumer, resumed, on_demand, lost })
 }
 

@@ -99,7 +99,7 @@ pub fn store(
         step.queues.modify(queue_id).totals.deduplicated += 1;
         return Ok((old.position.sequence, Some(result)));
     }
-    let sequence = step.meta.row().last_sequence + 1;
+    let sequence = step.meta.next_sequence();
     if let Some(old) = conflicts.waiting.last() {
         inherit_place(step, queue_id, old, Position { due_at_ms: result.due_at_ms, sequence }, &mut draft.row)?;
     }

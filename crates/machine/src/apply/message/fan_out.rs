@@ -167,7 +167,7 @@ pub fn store_batch(
             overflow::admit_forced(step, *target, size, copy.row.priority)?;
             if let Some(place) = place.filter(|_| !matches!(copy.due, Due::At(_))) {
                 copy.due = Due::Inherited(place.due_at_ms);
-                copy.row.rank_offset = step.meta.row().last_sequence + 1 - place.sequence;
+                copy.row.rank_offset = step.meta.next_sequence() - place.sequence;
             }
         }
         conflict::store(step, *target, copy.addressed_to(*target, targets))?;

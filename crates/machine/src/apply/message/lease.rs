@@ -18,6 +18,9 @@ pub fn end(
     token: Option<u64>,
 ) -> StoreResult<Option<LeaseRecord>> {
     let Some(mut lease) = step.lease_handler(queue_id).end(sequence, token) else { return Ok(None) };
+    if step.meta.partition().is_some() {
+        step.scratch.pulled.insert(lease.consumer);
+    }
     if lease.successor != 0 && !release_successor(step, queue_id, lease.successor)? {
         lease.successor = 0;
     }

@@ -26,7 +26,7 @@ pub fn once<'a, S: Store>(
             Sequenced::Next(row) => (row, row.map_or(0, |row| row.skipped_through)),
             Sequenced::Resumed(row) => {
                 if let Some(row) = &row {
-                    Producers::delete_replies(step.store, &producer.producer_id, row);
+                    Producers::delete_replies(step.store, step.meta, &producer.producer_id, row)?;
                 }
                 (row, producer.sequence - 1)
             }
@@ -43,6 +43,10 @@ pub fn once<'a, S: Store>(
     if before.is_none() && producer.position.is_empty() {
         Producers::arm_idle_timer(step.store, step.timers, &producer.producer_id, number, last_seen_ms);
     }
+    if let Some(before) = before {
+        let retained = ProducerRecord { skipped_through, ..before };
+        Producers::trim(step.store, step.meta, (&producer.producer_id, &retained), producer.sequence)?;
+    }
     let row = ProducerRecord { last_seen_ms, number, skipped_through, ..ProducerRecord::default() };
     step.producers.record(step.store, producer, row, &reply);
     Ok(reply)
@@ -50,7 +54,7 @@ pub fn once<'a, S: Store>(
 
 /// Deletes a durable producer.
 pub fn delete_producer(step: &mut Step<'_, impl Store>, id: &str) -> ApplyResult {
-    if !step.producers.delete(step.store, step.quotas, id)? {
+    if !step.producers.delete(step.store, step.meta, step.quotas, id)? {
         return Err(Refusal::ProducerNotFound { producer_id: split_producer_id(id).1.to_owned() }.into());
     }
     Ok(Reply::Done)

@@ -92,9 +92,12 @@ pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteExchange) -> Apply
 
 /// Removes an exchange, unless it has already been auto-deleted. The queue that holds the exchange's delayed messages
 /// is kept until it is empty, so that those messages can still be routed if the exchange is redeclared.
+///
+/// Partitions keep it until it is deleted. They would empty it at different times, and then differ in their queues.
 fn remove_exchange(step: &mut Step<'_, impl Store>, id: u64) {
     if let Some(Exchange { record, .. }) = step.topology.remove_exchange(step.store, step.quotas, id)
         && record.declaration.routes_when_due
+        && step.meta.partition().is_none()
         && let Some(queue_id) = step.queues.holding_queue(&record.declaration.exchange)
     {
         step.queues.modify(queue_id).set_idle_ttl(step.store, step.timers, step.clock, HOLDING_QUEUE_IDLE_MS);

@@ -76,27 +76,36 @@ pub fn resume(step: &mut Step<'_, impl Store>) {
     step.meta.set_policy_cursor(Some(cursor));
 }
 
-/// Recomputes a queue's effective settings from its own settings and the current policies.
+/// Recomputes a queue's effective settings from its own settings and the current policies. A partition gets its share
+/// of the length limits.
 pub fn apply_to_queue(step: &mut Step<'_, impl Store>, id: u64) {
     let queue = &step.queues[id];
     // RabbitMQ has no such queues, so policies skip them.
-    if queue.kind() != QueueKind::Ordinary || queue.name.starts_with(REPLY_QUEUE_PREFIX) {
+    let has_policies = queue.kind() == QueueKind::Ordinary && !queue.name.starts_with(REPLY_QUEUE_PREFIX);
+    let partition = step.meta.partition();
+    if !has_policies && partition.is_none() {
         return;
     }
+
     let own = queue.own_settings();
     let kind = queue_type::of(queue);
-    let regular = step.policies.for_queue(&queue.name, kind, false);
-    let operator = step.policies.for_queue(&queue.name, kind, true);
-    let applied = regular.or(operator).is_some().then(|| AppliedPolicies {
+    let regular = step.policies.for_queue(&queue.name, kind, false).filter(|_| has_policies);
+    let operator = step.policies.for_queue(&queue.name, kind, true).filter(|_| has_policies);
+    let mut settings = match regular.or(operator) {
+        Some(_) => effective_settings::resolve(own, kind, &effective_settings::merge_policies(regular, operator)),
+        None => own.clone(),
+    };
+    if let Some(partition) = partition {
+        for limit in [&mut settings.messages_max, &mut settings.bytes_max, &mut settings.ready_bytes_max] {
+            *limit = limit.div_ceil(partition.count.into());
+        }
+    }
+
+    let applied = (regular.or(operator).is_some() || settings != *own).then(|| AppliedPolicies {
         policy: name_of(regular),
         operator_policy: name_of(operator),
         own_settings: own.clone(),
     });
-    let settings = if applied.is_some() {
-        effective_settings::resolve(own, kind, &effective_settings::merge_policies(regular, operator))
-    } else {
-        own.clone()
-    };
     if applied.as_ref() == queue.policies() && settings == *queue.settings() {
         return;
     }

@@ -1,8 +1,10 @@
 //! The catalog, which lists all namespaces except `default` and records where their replicas are placed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::command::PARTITION_SEPARATOR;
 use crate::record::{CatalogRecord, NamespaceRecord};
 use crate::store::{ReadExt, Store, StoreError, StoreRead, StoreResult, Table, Value, WriteExt, decode, key};
 
@@ -35,6 +37,16 @@ impl Catalog {
     /// Returns the namespace with this name.
     pub fn get(&self, name: &str) -> Option<&Arc<NamespaceRecord>> {
         self.by_name.get(name)
+    }
+
+    /// Returns the Raft groups of a namespace: its own, or its partitions in order. Empty if it does not exist.
+    pub fn groups_of(&self, namespace: &str) -> Vec<Arc<NamespaceRecord>> {
+        groups_in(&self.by_name, namespace)
+    }
+
+    /// Like [`Self::groups_of`], for the groups whose deletion has not finished.
+    pub fn deleting_groups_of(&self, namespace: &str) -> Vec<Arc<NamespaceRecord>> {
+        groups_in(&self.deleting, namespace)
     }
 
     /// Returns the namespace with this Raft group ID.
@@ -186,6 +198,16 @@ impl Catalog {
         };
         store.put_record(Table::Catalog, &key::id(HEADER_ROW), &row);
     }
+}
+
+fn groups_in(records: &BTreeMap<String, Arc<NamespaceRecord>>, namespace: &str) -> Vec<Arc<NamespaceRecord>> {
+    // The separator sorts before every character of a name, so the partitions directly follow their namespace's name.
+    const { assert!(PARTITION_SEPARATOR < '-') };
+    let following = records.range::<str, _>((Bound::Included(namespace), Bound::Unbounded)).map(|(_, record)| record);
+
+    let mut groups: Vec<_> = following.take_while(|record| record.namespace() == namespace).cloned().collect();
+    groups.sort_by_key(|record| record.partition.map(|partition| partition.index));
+    groups
 }
 
 /// Reads the namespace catalog directly from the store, without loading a state machine.

@@ -70,7 +70,7 @@ impl Users {
         }
         match namespace {
             None => user.permission = command.permission.unwrap_or(user.permission),
-            Some(namespace) if catalog.get(&namespace).is_none() => {
+            Some(namespace) if catalog.groups_of(&namespace).is_empty() => {
                 return Err(Refusal::NamespaceNotFound { namespace });
             }
             Some(namespace) => self.permit(&mut user, namespace, command.permission)?,
@@ -115,7 +115,7 @@ impl Users {
             },
         };
         let permission = permissions.remove(DEFAULT_NAMESPACE).unwrap_or_default();
-        permissions.retain(|namespace, given| !given.is_empty() && catalog.get(namespace).is_some());
+        permissions.retain(|namespace, given| !given.is_empty() && !catalog.groups_of(namespace).is_empty());
         if self.namespace_permissions() - known.namespaces.len() + permissions.len() > NAMESPACE_PERMISSIONS_MAX {
             return Err(Refusal::TooManyPermissions { limit: NAMESPACE_PERMISSIONS_MAX });
         }

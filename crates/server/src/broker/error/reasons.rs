@@ -16,6 +16,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
     match refusal {
         Refusal::BadNamespace { field, problem } => Failure::invalid_field(field, problem),
         Refusal::InvalidCombination(invalid) => Failure::invalid_field(invalid.field, invalid.problem),
+        Refusal::CalendarPartitioned { .. } => new(Reason::NotPartitionable),
         Refusal::PushQueryMissing => new(Reason::InvalidField).with("field", "settings.push.url"),
         Refusal::PushHeaderMissing { .. } => new(Reason::InvalidField).with("field", "settings.push.headers"),
         Refusal::Unpushable { queue, .. } => new(Reason::InvalidRequest).with("queue", queue),
@@ -93,6 +94,7 @@ pub fn of_refusal(refusal: &Refusal) -> Failure {
         | Refusal::UserQuotaExceeded { .. }
         | Refusal::TooManyNamespaces { .. }
         | Refusal::TooManyDraining { .. }
+        | Refusal::TooManyTopologyChanges { .. }
         | Refusal::TooManyPermissions { .. }
         | Refusal::TooManyUsers { .. } => new(Reason::LimitReached),
         Refusal::QueueNotEmpty { queue, .. }

@@ -94,7 +94,7 @@ impl BackupsHandler {
         let duration = started.elapsed();
         let now_ms = self.clock.wall_ms();
         let duration_ms = duration.as_millis() as u64;
-        let namespace = self.namespace.name();
+        let namespace = self.namespace.group_name();
         match sent {
             Ok(Sent { index, bytes }) => {
                 self.backups.metrics.completed(now_ms, duration);
@@ -114,7 +114,7 @@ impl BackupsHandler {
         let mut export = export(self.executor.group(), index_min, INDEX_TIMEOUT).await?;
         let index = export.last.log_id.index;
         let mut bytes = 0;
-        tracing::info!(namespace = self.namespace.name(), index, "sending a backup");
+        tracing::info!(namespace = self.namespace.group_name(), index, "sending a backup");
         send_part(parts, Part::Begin(self.begin(&export))).await?;
         while let Some(chunk) = export.next().await? {
             let length = chunk.len() as u64;

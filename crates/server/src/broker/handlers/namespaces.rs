@@ -1,12 +1,13 @@
 //! Namespace and placement operations.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId};
 use dwell_machine::{BootstrapNode, Catalog, Command, CreateNamespace, DrainNode, NamespaceRecord, Reply};
-use dwell_placement::{NodeState, check_capacity, place};
+use dwell_placement::{GroupPlacement, NodeState, check_capacity, place};
 use dwell_proto::api::MessageStream;
 use dwell_proto::v1::restore_namespace_request::Part;
 use dwell_proto::{DEFAULT_NAMESPACE, v1};
@@ -119,7 +120,7 @@ impl NamespacesHandler {
         let command = validate::update_namespace(request)?;
         let planning = self.cluster_view.planning().await;
         let catalog = self.catalog(Consistency::Linearizable).await?;
-        if let Some((replicas, record)) = command.replicas.zip(catalog.get(&command.name)) {
+        if let Some((replicas, record)) = command.replicas.zip(catalog.groups_of(&command.name).first()) {
             let room = check_capacity(&self.cluster_view.nodes(&catalog), replicas as usize, &record.zones);
             room.map_err(|source| RequestError::from(NamespaceError::NoRoom { name: record.name.clone(), source }))?;
         }
@@ -128,7 +129,7 @@ impl NamespacesHandler {
         };
         drop(planning);
         self.spread().await;
-        Ok(v1::UpdateNamespaceResponse { namespace: Some(namespace_of(&record, &self.cluster_view.leads())) })
+        Ok(v1::UpdateNamespaceResponse { namespace: Some(self.whole(record)) })
     }
 
     #[tracing::instrument(skip_all)]
@@ -138,8 +139,10 @@ impl NamespacesHandler {
         request: v1::DeleteNamespaceRequest,
     ) -> Result<v1::DeleteNamespaceResponse, RequestError> {
         validate::namespace_name("name", &request.name)?;
-        let group_id = self.cluster_view.catalog().get(&request.name).map(|record| record.group_id);
-        let messages = group_id.and_then(|id| self.cluster_view.leads().get(&id).map(|(_, lead)| lead.messages));
+        let leads = self.cluster_view.leads();
+        let groups = self.cluster_view.catalog().groups_of(&request.name);
+        let messages: Option<u64> =
+            groups.iter().map(|it| leads.get(&it.group_id).map(|(_, lead)| lead.messages)).sum();
         let deleted = self.deleter.delete(&request.name).await?;
         if deleted && let Some(messages) = messages {
             call.caller.audit().counted(messages);
@@ -154,10 +157,12 @@ impl NamespacesHandler {
         request: v1::DescribeNamespaceRequest,
     ) -> Result<v1::DescribeNamespaceResponse, RequestError> {
         let name = &request.name;
-        validate::namespace_name("name", name)?;
+        validate::namespace_name("name", dwell_machine::namespace_of(name))?;
         let catalog = self.catalog(call.consistency()).await?;
         let namespace = match catalog.get(name).or(catalog.get_deleting(name)) {
             Some(record) => namespace_of(record, &self.cluster_view.leads()),
+            None if let Some(whole) = sum(&catalog.groups_of(name), &self.cluster_view.leads()) => whole,
+            None if let Some(whole) = sum(&catalog.deleting_groups_of(name), &self.cluster_view.leads()) => whole,
             None if name == DEFAULT_NAMESPACE => self.describe_default().await?,
             None => return Err(RequestError::no_namespace(name)),
         };
@@ -253,35 +258,77 @@ impl NamespacesHandler {
         let planning = self.cluster_view.planning().await;
         if command.bootstrap_nodes.is_empty() {
             let catalog = self.catalog(Consistency::Linearizable).await?;
-            let chosen = self.choose_nodes(&catalog, &mut command)?;
-            command.bootstrap_nodes =
-                chosen.into_iter().map(|node_id| self.bootstrap_node(node_id)).collect::<Result<_, _>>()?;
+            let mut groups = Vec::new();
+            for chosen in self.choose_nodes(&catalog, &mut command)? {
+                groups.push(chosen.into_iter().map(|node_id| self.bootstrap_node(node_id)).collect::<Result<_, _>>()?);
+            }
+            if command.partitions.is_empty() {
+                command.bootstrap_nodes = groups.pop().unwrap_or_default();
+            } else {
+                command
+                    .partitions
+                    .iter_mut()
+                    .zip(groups)
+                    .for_each(|(partition, nodes)| partition.bootstrap_nodes = nodes);
+            }
         }
         let Reply::Namespace { record, created } = self.change_catalog(Command::CreateNamespace(command)).await? else {
             return Err(RequestError::UnexpectedReply);
         };
         drop(planning);
         self.spread().await;
-        let leads = self.await_leader(&record).await?;
-        Ok(v1::CreateNamespaceResponse { namespace: Some(namespace_of(&record, &leads)), created })
+        self.await_leader(&record).await?;
+        for partition in self.cluster_view.catalog().groups_of(record.namespace()).iter().skip(1) {
+            self.await_leader(partition).await?;
+        }
+        Ok(v1::CreateNamespaceResponse { namespace: Some(self.whole(record)), created })
     }
 
-    /// Fills in the default replica count and chooses the nodes for a namespace. Returns an empty list if the namespace
-    /// already exists.
-    fn choose_nodes(&self, catalog: &Catalog, command: &mut CreateNamespace) -> Result<Vec<NodeId>, NamespaceError> {
+    /// Describes the namespace whose only or first Raft group is `record`.
+    fn whole(&self, record: Box<NamespaceRecord>) -> v1::Namespace {
+        let leads = self.cluster_view.leads();
+        let partitions =
+            record.partition.and_then(|_| sum(&self.cluster_view.catalog().groups_of(record.namespace()), &leads));
+        partitions.unwrap_or_else(|| namespace_of(&record, &leads))
+    }
+
+    /// Fills in the default replica count and chooses the nodes for each Raft group of a namespace. Returns an empty
+    /// list if the namespace already exists.
+    fn choose_nodes(
+        &self,
+        catalog: &Catalog,
+        command: &mut CreateNamespace,
+    ) -> Result<Vec<Vec<NodeId>>, NamespaceError> {
         let nodes = self.cluster_view.nodes(catalog);
-        let present = catalog.get(&command.name);
+        let present = catalog.groups_of(&command.name).into_iter().next();
         if command.replicas == 0 {
             let fitting = if nodes.len() < REPLICAS_DEFAULT as usize { 1 } else { REPLICAS_DEFAULT };
-            command.replicas = present.map_or(fitting, |record| record.replicas);
+            command.replicas = present.as_ref().map_or(fitting, |record| record.replicas);
         }
         // The state machine checks whether an existing namespace has the same settings.
         if present.is_some() || command.name == DEFAULT_NAMESPACE {
             return Ok(Vec::new());
         }
-        let chosen =
-            place(&nodes, &placed(catalog, &self.cluster_view.leads()), command.replicas as usize, &command.zones);
-        chosen.map_err(|source| NamespaceError::NoRoom { name: command.name.clone(), source })
+
+        let replicas = command.replicas as usize;
+        let mut placed = placed(catalog, &self.cluster_view.leads());
+        let mut groups = Vec::new();
+        for _ in 0..command.partitions.len().max(1) {
+            let chosen = place(&nodes, &placed, replicas, &command.zones);
+            let chosen = chosen.map_err(|source| NamespaceError::NoRoom { name: command.name.clone(), source })?;
+            placed.push(GroupPlacement {
+                group_id: 0,
+                replicas,
+                zones: command.zones.clone(),
+                nodes: chosen.clone(),
+                leader: chosen.first().copied(),
+                bytes: 0,
+                is_moving: false,
+                is_overdue: false,
+            });
+            groups.push(chosen);
+        }
+        Ok(groups)
     }
 
     fn bootstrap_node(&self, node_id: NodeId) -> Result<BootstrapNode, NamespaceError> {
@@ -301,7 +348,7 @@ impl NamespacesHandler {
         Ok(NodeAddress { peer: bootstrap_node.peer_address, client: bootstrap_node.client_address })
     }
 
-    async fn await_leader(&self, record: &NamespaceRecord) -> Result<Leads, RequestError> {
+    async fn await_leader(&self, record: &NamespaceRecord) -> Result<(), RequestError> {
         let until = Instant::now() + BOOTSTRAP_TIMEOUT;
         let reported = self.executor.group().reports.leadership(record.group_id);
         let is_led_here = || {
@@ -315,7 +362,7 @@ impl NamespacesHandler {
             }
             tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
-        Ok(self.cluster_view.leads())
+        Ok(())
     }
 
     async fn describe_default(&self) -> Result<v1::Namespace, RequestError> {
@@ -382,7 +429,30 @@ fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
         deleting: record.is_deleting,
         paused: lead.paused,
         has_unhealthy_outbox: lead.has_unhealthy_outbox,
+        partitions: record.partition.map_or(0, |partition| partition.count),
     }
+}
+
+/// Describes a partitioned namespace, or returns `None` if there are no `partitions`. It has a leader, and totals, only
+/// while every partition has one.
+fn sum(partitions: &[Arc<NamespaceRecord>], leads: &Leads) -> Option<v1::Namespace> {
+    let first = partitions.first()?;
+    let mut whole = v1::Namespace { name: first.namespace().to_owned(), ..namespace_of(first, leads) };
+    for partition in partitions[1..].iter().map(|record| namespace_of(record, leads)) {
+        whole.node_ids.extend(partition.node_ids);
+        whole.leader_id = partition.leader_id.and(whole.leader_id);
+        whole.messages += partition.messages;
+        whole.bytes += partition.bytes;
+        whole.r#move = whole.r#move.or(partition.r#move);
+        whole.paused |= partition.paused;
+    }
+
+    whole.node_ids.sort_unstable();
+    whole.node_ids.dedup();
+    if whole.leader_id.is_none() {
+        whole = v1::Namespace { queues: 0, messages: 0, bytes: 0, ..whole };
+    }
+    Some(whole)
 }
 
 fn move_to_proto(record: &NamespaceRecord, leads: &Leads) -> Option<v1::Move> {

@@ -42,6 +42,7 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         session_timeout_ms,
         holding: attach.holding.into_iter().map(lease).collect(),
         attachment: 0,
+        is_pulled: attach.is_pulled,
         worker: attach.worker,
         address,
         priority: attach.priority,

@@ -1,10 +1,10 @@
 //! Validates namespace requests.
 
-use dwell_machine::limits::{NAMESPACE_NAME_BYTES_MAX, NAMESPACE_ZONES_MAX};
-use dwell_machine::{CreateNamespace, Quotas, UpdateNamespace};
+use dwell_machine::limits::{NAMESPACE_NAME_BYTES_MAX, NAMESPACE_ZONES_MAX, PARTITIONS_MAX};
+use dwell_machine::{CreateNamespace, PartitionNodes, Quotas, UpdateNamespace};
 use dwell_proto::v1;
 
-use super::{Checked, count, invalid};
+use super::{Checked, count, invalid, within};
 
 /// Checks a namespace name. The character set is restricted because the name is sent in gRPC metadata.
 pub fn namespace_name(field: &str, name: &str) -> Checked<()> {
@@ -27,10 +27,13 @@ pub fn namespace_name(field: &str, name: &str) -> Checked<()> {
 /// Validates a request to create a namespace. The caller must fill in the initial nodes, and must replace a replica
 /// count of 0 with the default.
 pub fn create_namespace(request: v1::CreateNamespaceRequest) -> Checked<CreateNamespace> {
-    let v1::CreateNamespaceRequest { name, replicas, mut zones, quotas } = request;
+    let v1::CreateNamespaceRequest { name, replicas, mut zones, quotas, partitions } = request;
     namespace_name("name", &name)?;
     if replicas != 0 {
         check_replicas(replicas)?;
+    }
+    if partitions != 0 {
+        within("partitions", partitions.into(), 2, PARTITIONS_MAX as u64)?;
     }
     count("zones", zones.len(), 0, NAMESPACE_ZONES_MAX)?;
     for (position, zone) in zones.iter().enumerate() {
@@ -48,6 +51,7 @@ pub fn create_namespace(request: v1::CreateNamespaceRequest) -> Checked<CreateNa
         bootstrap_nodes: Vec::new(),
         origin: 0,
         creator: String::new(),
+        partitions: vec![PartitionNodes::default(); partitions as usize],
     })
 }
 

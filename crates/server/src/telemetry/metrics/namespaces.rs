@@ -80,14 +80,14 @@ pub fn record_namespaces(replicas: &[ReplicaSample<'_>], scrape: &Registry) -> p
         }
         let gauge = scrape.add(GaugeVec::new(Opts::new(name, help), &["namespace"])?)?;
         for (replica, value) in named().filter_map(|replica| Some((replica, read(replica)?))) {
-            gauge.with_label_values(&[replica.namespace.name()]).set(value as f64);
+            gauge.with_label_values(&[replica.namespace.group_name()]).set(value as f64);
         }
     }
     let help = "Configured limit of the namespace, by quota: `queues`, `messages` or `bytes`. 0 means no limit.";
     let quotas = scrape.add(GaugeVec::new(Opts::new("dwell_namespace_quota", help), &["namespace", "quota"])?)?;
     for ReplicaSample { namespace, .. } in named() {
         for quota in Quota::ALL {
-            quotas.with_label_values(&[namespace.name(), quota.name()]).set(namespace.limit(quota) as f64);
+            quotas.with_label_values(&[namespace.group_name(), quota.name()]).set(namespace.limit(quota) as f64);
         }
     }
     Ok(())

@@ -193,7 +193,7 @@ async fn record_exported_queues(
     let mut times = Histograms::default();
     for (replica, read) in answering.iter().zip(&read) {
         let Some(Queues { queues, ready_since, names, health }) = read else { continue };
-        let namespace = replica.namespace.name();
+        let namespace = replica.namespace.group_name();
         replica.queue_latency.collect(namespace, names, &mut times);
         exported.push(ExportedQueues { namespace, queues, ready_since, health });
     }
@@ -201,7 +201,7 @@ async fn record_exported_queues(
     let mut alarms = Vec::new();
     for replica in replicas {
         let found = replica.queue_monitor.alarms(replica.group.group_id);
-        alarms.extend(found.into_iter().map(|alarm| (replica.namespace.name(), alarm)));
+        alarms.extend(found.into_iter().map(|alarm| (replica.namespace.group_name(), alarm)));
     }
     record_statuses(&exported, alarms, scrape)?;
     record_ages(&exported, now_ms, scrape)?;

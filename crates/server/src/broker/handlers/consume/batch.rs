@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of deliveries and revocations in a batch. This limit matters when bodies are tiny or omitted.
 const LEASES_MAX: usize = 1024;
 /// The size above which a response is announced, because it may take seconds on a slow link.
-pub(super) const LARGE_BYTES: usize = 32 * 1024;
+pub(super) const LARGE_BYTES: usize = dwell_proto::limits::LARGE_RESPONSE_BYTES;
 /// The memory for responses to the client's requests that may accumulate while the output is blocked.
 const REPLY_BYTES_MAX: usize = 32 * 1024;
 

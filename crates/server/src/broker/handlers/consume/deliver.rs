@@ -1,6 +1,6 @@
 //! Converts a stream's events to responses without exceeding the delivery memory limit.
 
-use dwell_machine::{Delivery, Lease};
+use dwell_machine::{Delivery, Lease, PullStatus};
 use dwell_pools::{Admission, STALL_TIMEOUT, Transferred};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_response::Response;
@@ -128,6 +128,13 @@ impl ConsumerStream {
                 consumer.on_demand = on_demand;
                 self.unsubmitted_demand.remove(&number);
                 self.batch.push(number, Response::FlowChanged(v1::FlowChanged { on_demand }));
+            }
+            StreamEvent::Pulled(PullStatus { held, is_isolated, answers_take, has_ready, has_suspect, .. }) => {
+                let status = v1::PullStatus { held: Some(held), is_isolated, answers_take, has_ready, has_suspect };
+                self.batch.push(number, Response::Pulled(status));
+            }
+            StreamEvent::Ready => {
+                self.batch.push(number, Response::Pulled(v1::PullStatus { has_ready: true, ..Default::default() }));
             }
             StreamEvent::Close(reason) => {
                 let failure = failure_of(closed(&consumer.queue, reason));

@@ -4,7 +4,8 @@
 //! demand. Clients track their outstanding demand and never repeat it, so a lost unit would idle a worker indefinitely.
 
 use dwell_consensus::proposer::Batching;
-use dwell_machine::{Command, Demand, Reply, SetCredit};
+use dwell_machine::{Command, Demand, Reply, SetCredit, Take};
+use dwell_proto::limits::STREAM_CREDIT_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::consume_response::Response;
 use futures::future::FutureExt as _;
@@ -12,7 +13,6 @@ use tonic::Code;
 
 use super::consumer::Phase;
 use super::{ConsumerStream, Done, invalid_field, not_attached};
-use crate::broker::dispatcher::STREAM_CREDIT_MAX;
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::executor::accepted;
 use crate::broker::validate;
@@ -123,6 +123,16 @@ impl ConsumerStream {
                 Phase::Attached { .. } => {}
             }
         }
+    }
+
+    /// Leases messages for a coordinator. The answer is an event, so that it follows their deliveries.
+    pub(super) async fn take(&mut self, number: u32, v1::Take { count, is_idle }: v1::Take) {
+        let Some(target) = self.consumers.get(&number) else { return };
+        let Phase::Attached { consumer } = target.phase else { return };
+        let attachment = target.attachment_id;
+
+        let command = Command::Take(Take { consumer, attachment, count, is_idle });
+        self.submit(command, move |outcome| Done::Demanded { number, attachment, outcome }).await;
     }
 
     /// Fails the consumer if its demand may not have been recorded. Reattaching resets the demand on both sides.

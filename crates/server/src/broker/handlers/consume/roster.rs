@@ -1,5 +1,6 @@
 //! Adds consumers to a stream, and removes them when they leave or fail.
 
+use dwell_proto::limits::STREAM_CONSUMERS_MAX;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
 use dwell_proto::{metadata, v1};
 use futures::future::FutureExt;
@@ -7,7 +8,6 @@ use futures::future::FutureExt;
 use super::attachment::{Attached, DetachReason};
 use super::consumer::{HeldLeases, Phase, StreamConsumer};
 use super::{ConsumerStream, Done, StreamEnd, invalid_field, not_attached, refused};
-use crate::broker::dispatcher::STREAM_CONSUMERS_MAX;
 use crate::broker::error::{Invalid, RequestError};
 use crate::broker::handlers::deliveries::leases_of;
 use crate::broker::validate;
@@ -89,6 +89,9 @@ impl ConsumerStream {
     /// Validates an attach request and checks the stream's limits on consumers and credit.
     fn admit(&self, attach: v1::Attach) -> Result<dwell_machine::Attach, Invalid> {
         let attach = validate::attach(attach)?;
+        if attach.is_pulled && self.handler.namespace.partition().is_none() {
+            return Err(invalid_field("attach.is_pulled", "is used only between nodes"));
+        }
         if self.consumers.len() >= STREAM_CONSUMERS_MAX {
             return Err(invalid_field(
                 "consumer",

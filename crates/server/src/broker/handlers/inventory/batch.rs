@@ -173,7 +173,8 @@ impl InventoryHandler {
 
     /// Returns a request's result, and completes its audit record. `reply` is ignored for a rejected request.
     fn conclude(&self, item: Item, reply: Result<Reply, RequestError>) -> v1::BatchedResult {
-        let accept = if item.is_durable { accepted_from_durable } else { accepted };
+        let is_part = self.namespace.partition().is_some();
+        let accept = if item.is_durable || is_part { accepted_from_durable } else { accepted };
         let result = match item.queue {
             // The state machine can refuse to skip the number, for example after a gap.
             Err(skipped) if item.is_withdrawn => Err(reply.and_then(accepted).err().map_or(skipped, Status::from)),

@@ -1,0 +1,144 @@
+//! Changes to queues, exchanges, bindings, policies and calendars, which every partition has.
+
+use dwell_proto::api::Operation;
+use dwell_proto::api::reserved_names::REPLY_QUEUE_PREFIX;
+use dwell_proto::peer::{SyncTopologyRequest, SyncTopologyResponse};
+use dwell_proto::v1::{self, ErrorReason};
+use futures::future::join_all;
+use tonic::Status;
+
+use super::Coordinator;
+use crate::error::{incomplete, is_uncertain, refuse_if};
+
+impl Coordinator {
+    /// Lets partition 0 decide a change, and returns when all partitions have applied it.
+    pub async fn change_topology<O: Operation>(&self, request: O) -> Result<O::Response, Status> {
+        let response = self.first(request).await?;
+        self.relay_topology().await.map_err(|status| incomplete(&status))?;
+        Ok(response)
+    }
+
+    /// Like [`Self::change_topology`], unless a setting would need one view of the whole queue.
+    pub async fn declare_queue(&self, request: v1::DeclareQueueRequest) -> Result<v1::DeclareQueueResponse, Status> {
+        refuse_if(request.queue.starts_with(REPLY_QUEUE_PREFIX), "reply queues")?;
+        request.settings.as_ref().map_or(Ok(()), check_settings)?;
+        self.change_topology(request).await
+    }
+
+    /// See [`Self::declare_queue`].
+    pub async fn update_queue(&self, request: v1::UpdateQueueRequest) -> Result<v1::UpdateQueueResponse, Status> {
+        request.settings.as_ref().map_or(Ok(()), check_settings)?;
+        self.change_topology(request).await
+    }
+
+    /// See [`Self::declare_queue`].
+    pub async fn set_policy(&self, request: v1::SetPolicyRequest) -> Result<v1::SetPolicyResponse, Status> {
+        if let Some(settings) = request.policy.as_ref().and_then(|policy| policy.settings.as_ref()) {
+            refuse_if(settings.idle_ttl_ms.is_some(), "queues with an idle TTL")?;
+        }
+        self.change_topology(request).await
+    }
+
+    /// See [`Self::declare_queue`].
+    pub async fn declare_exchange(
+        &self,
+        request: v1::DeclareExchangeRequest,
+    ) -> Result<v1::DeclareExchangeResponse, Status> {
+        refuse_if(request.auto_delete, "auto-delete exchanges")?;
+        self.change_topology(request).await
+    }
+
+    /// Deletes a queue unconditionally. The number of messages is counted just before.
+    pub async fn delete_queue(&self, request: v1::DeleteQueueRequest) -> Result<v1::DeleteQueueResponse, Status> {
+        refuse_if(request.if_empty || request.if_unused, "`if_empty` and `if_unused`")?;
+        let mut messages = 0;
+        let count = v1::GetQueueCountsRequest { queue: request.queue.clone() };
+        for answer in self.call_each((1..self.count()).map(|partition| (partition, count.clone()))).await {
+            match answer {
+                Ok(answer) => messages += answer.counts.map_or(0, |it| it.scheduled + it.ready + it.leased),
+                Err(status) if is_uncertain(&status) => return Err(status),
+                // Partition 0 gives the error that belongs to a deletion.
+                Err(_) => {}
+            }
+        }
+
+        messages += self.change_topology(request).await?.messages;
+        Ok(v1::DeleteQueueResponse { messages })
+    }
+
+    /// Deletes an exchange, unless that depends on the messages that it holds.
+    pub async fn delete_exchange(
+        &self,
+        request: v1::DeleteExchangeRequest,
+    ) -> Result<v1::DeleteExchangeResponse, Status> {
+        refuse_if(request.if_empty, "`if_empty`")?;
+        self.change_topology(request).await
+    }
+
+    /// Returns a calendar with the schedules of all partitions that name it.
+    pub async fn get_calendar(&self, request: v1::GetCalendarRequest) -> Result<v1::GetCalendarResponse, Status> {
+        let mut answers = self.call_all(request).await?.into_iter();
+        let mut merged = answers.next().unwrap_or_default();
+        merged.schedules.extend(answers.flat_map(|answer| answer.schedules));
+        merged.schedules.sort_unstable();
+        Ok(merged)
+    }
+
+    /// Resumes all partitions after a restore, provided that they have the same topology.
+    pub async fn resume(&self, request: v1::ResumeNamespaceRequest) -> Result<v1::ResumeNamespaceResponse, Status> {
+        self.relay_topology().await?;
+        let numbers = self.call_all(SyncTopologyRequest::default()).await?;
+        if let Some(partition) = numbers.iter().position(|it| it.applied != numbers[0].applied) {
+            return Err(diverged(partition, numbers[partition].applied, numbers[0].applied));
+        }
+        let answers = self.call_all(request).await?;
+        Ok(v1::ResumeNamespaceResponse { resumed: answers.iter().any(|answer| answer.resumed) })
+    }
+
+    /// Makes the other partitions apply the changes that partition 0 has so far. Any number of nodes can do so at once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a partition has not applied them. The others still have.
+    pub async fn relay_topology(&self) -> Result<(), Status> {
+        let SyncTopologyResponse { trimmed, applied, .. } = self.first(SyncTopologyRequest::default()).await?;
+        if trimmed == applied {
+            return Ok(());
+        }
+
+        let relays = (1..self.count()).map(|partition| self.relay_to(partition, applied));
+        join_all(relays).await.into_iter().try_for_each(|relayed| relayed)?;
+        self.first(SyncTopologyRequest { trim_through: applied, ..SyncTopologyRequest::default() }).await.map(drop)
+    }
+
+    async fn relay_to(&self, partition: usize, through: u64) -> Result<(), Status> {
+        let mut applied = self.call(partition, SyncTopologyRequest::default()).await?.applied;
+        while applied < through {
+            let read = SyncTopologyRequest { read_after: Some(applied), ..SyncTopologyRequest::default() };
+            // There are none if another node has relayed and trimmed them meanwhile.
+            let changes = self.first(read).await?.changes;
+            let reached =
+                self.call(partition, SyncTopologyRequest { changes, ..SyncTopologyRequest::default() }).await?;
+            if reached.applied == applied {
+                return Err(diverged(partition, applied, through));
+            }
+            applied = reached.applied;
+        }
+        Ok(())
+    }
+}
+
+fn check_settings(settings: &v1::QueueSettings) -> Result<(), Status> {
+    refuse_if(settings.rate_limit.is_some(), "a queue-wide `rate_limit`, but only `group_rate_limit`")?;
+    refuse_if(settings.concurrency_max > 0, "a queue-wide `concurrency_max`, but only `group_concurrency_max`")?;
+    refuse_if(settings.single_active_consumer, "queues with a single active consumer")?;
+    refuse_if(settings.auto_delete, "auto-delete queues")?;
+    refuse_if(settings.idle_ttl_ms > 0, "exclusive queues, or queues with an idle TTL")
+}
+
+fn diverged(partition: usize, applied: u64, expected: u64) -> Status {
+    ErrorReason::BackupIncompatible.status(format!(
+        "partition {partition} has applied {applied} topology changes, but partition 0 has {expected}; restore all \
+         partitions to one time"
+    ))
+}
