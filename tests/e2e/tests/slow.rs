@@ -37,6 +37,7 @@ mod outbox_status;
 mod peer_trust;
 mod placement;
 mod point_in_time;
+mod partitions;
 mod prefetch;
 mod push;
 mod recall_races;

@@ -1,0 +1,80 @@
+//! A partitioned namespace whose nodes fail.
+
+use std::collections::BTreeSet;
+
+use dwell_client::{Client, ConsumeOptions, NamespaceSettings, PublisherOptions, QueueSettings};
+use dwell_test_support::environment::{TestCluster, patient, until};
+use futures::future::try_join_all;
+
+use crate::partitions::{PARTITIONS, QUEUE, keyed, next, partition_of, shop};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_publish_is_stored_once_while_leaders_and_coordinators_are_killed() {
+    const ROUND: usize = 2000;
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let shop = shop(&cluster.client(), NamespaceSettings::default().replicas(3)).await;
+    let publisher = shop.publisher(PublisherOptions::default());
+    let mut consumer = shop.consume(QUEUE, ConsumeOptions::default().credit(100)).await.unwrap();
+
+    for (round, node) in cluster.nodes().iter().enumerate() {
+        let ids = round * ROUND..(round + 1) * ROUND;
+        let publishing = try_join_all(ids.clone().map(|id| publisher.publish_one(keyed(id))));
+        let consuming = async {
+            let mut missing: BTreeSet<_> = ids.map(|id| id.to_string()).collect();
+            while !missing.is_empty() {
+                let delivery = next(&mut consumer).await;
+                if missing.remove(&delivery.message.message_id) && missing.len() == ROUND - 10 {
+                    node.kill().await.unwrap();
+                }
+                // An ack that the kill interrupts has an unknown outcome.
+                let _ = delivery.ack().await;
+            }
+        };
+        tokio::join!(publishing, consuming).0.unwrap();
+        node.start().unwrap();
+        until("the node is ready", async || node.not_ready_reason().await.is_none()).await;
+    }
+    assert_eq!(shop.describe_queue(QUEUE).await.unwrap().totals.unwrap().published, 3 * ROUND as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unavailable_partition_stops_no_other_and_catches_up() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let admin = cluster.client();
+    shop(&admin, NamespaceSettings::default().replicas(1)).await.publish((0..60).map(keyed).collect()).await.unwrap();
+
+    let mut hosts = Vec::new();
+    until("each node has one partition", async || {
+        hosts.clear();
+        for index in 0..PARTITIONS {
+            let partition = admin.describe_namespace(format!("shop#{index}")).await.unwrap();
+            hosts.extend(partition.node_ids.first().filter(|_| partition.r#move.is_none()));
+        }
+        BTreeSet::from_iter(&hosts).len() == 3
+    })
+    .await;
+    let victim = cluster.node(hosts[2]).unwrap();
+    let survivor = cluster.node(hosts[1]).unwrap().client_address();
+    let shop = Client::connect_with([survivor], patient().namespace("shop")).unwrap();
+    victim.kill().await.unwrap();
+
+    // A worker can start.
+    shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    let mut consumer = shop.consume(QUEUE, ConsumeOptions::default().credit(1)).await.unwrap();
+    let elsewhere = (0..60).filter(|id| dwell_partitions::partition_of_key(&id.to_string(), 3) != 2).count();
+    for _ in 0..elsewhere {
+        next(&mut consumer).await.ack().await.unwrap();
+    }
+
+    // This call is given up, so no coordinator completes the change.
+    let declaring = shop.declare_queue("later", QueueSettings::default());
+    let decided = until("partition 0 has the queue", async || shop.list_queue_bindings("later").await.is_ok());
+    tokio::select! {
+        declared = declaring => panic!("{declared:?}"),
+        () = decided => {}
+    }
+
+    victim.start().unwrap();
+    assert_eq!(partition_of(&next(&mut consumer).await), 2);
+    until("all partitions have the queue", async || shop.queue_counts("later").await.is_ok()).await;
+}
