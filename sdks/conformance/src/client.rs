@@ -18,6 +18,9 @@ pub fn connect(mut arguments: Arguments) -> anyhow::Result<Client> {
     if let Some(timeout) = arguments.duration("timeout")? {
         options = options.retry_deadline(timeout);
     }
+    if let Some(namespace) = arguments.find::<String>("namespace")? {
+        options = options.namespace(namespace);
+    }
     if let Some(user) = arguments.find::<String>("user")? {
         options = options.login(user, arguments.take::<String>("password")?);
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use dwell_client::{
     CalendarDefinition, Client, ClientOptions, ClusterStatus, Consistency, Error, ErrorReason, ExchangeSettings,
-    PublishMessage, WeeklyPeriod,
+    NamespaceSettings, PublishMessage, WeeklyPeriod,
 };
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, until};
 use dwell_test_support::login::{Issuer, known};
@@ -20,6 +20,9 @@ const PASSWORD: &str = "the first password";
 const TOKEN_LEEWAY_S: i64 = 30;
 /// The time after which an `until` step fails if the queue has come no closer to the wanted state.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The environment variable that makes the scenarios run in a namespace with this many partitions.
+const PARTITIONS_VARIABLE: &str = "DWELL_CONFORMANCE_PARTITIONS";
 
 /// The three-node cluster that the scenarios run on, one at a time.
 pub struct Environment {
@@ -53,9 +56,16 @@ impl Environment {
         ];
         let cluster = TestCluster::start(&environment).await.unwrap();
         let options = ClientOptions::default().login(ADMINISTRATOR, PASSWORD);
-        let client = Client::connect_with(cluster.client_addresses(), options).unwrap();
+        let mut client = Client::connect_with(cluster.client_addresses(), options).unwrap();
         known(&client).await;
         assert_errors_are_scrambled(&client).await;
+        if let Ok(partitions) = std::env::var(PARTITIONS_VARIABLE) {
+            let mut settings = NamespaceSettings::default();
+            settings.partitions = partitions.parse().unwrap();
+            client.create_namespace("partitioned", settings).await.unwrap();
+            client = client.with_namespace("partitioned");
+        }
+
         let proxy = Proxy::to(cluster.node(1).unwrap().client_address()).await;
         let nobody = TcpSocket::new_v4().unwrap();
         nobody.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -65,7 +75,10 @@ impl Environment {
     /// Returns the default connection settings, which a scenario can override.
     pub fn connection(&self) -> Map<String, Value> {
         let servers = self.cluster.client_addresses();
-        let connection = json!({ "servers": servers, "user": ADMINISTRATOR, "password": PASSWORD });
+        let mut connection = json!({ "servers": servers, "user": ADMINISTRATOR, "password": PASSWORD });
+        if self.client.namespace() != "default" {
+            connection["namespace"] = self.client.namespace().into();
+        }
         connection.as_object().cloned().unwrap()
     }
 

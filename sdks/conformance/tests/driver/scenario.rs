@@ -147,7 +147,7 @@ impl ScenarioRun<'_> {
         if step["do"] == "connect" {
             operation = self.environment.connection();
             if step.contains_key("user") || step.contains_key("token_file") {
-                operation.retain(|name, _| name == "servers");
+                operation.retain(|name, _| name == "servers" || name == "namespace");
             }
         }
         for (name, value) in step {
