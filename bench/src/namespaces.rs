@@ -2,6 +2,7 @@
 
 mod failover;
 mod idle;
+mod partitions;
 mod replica_move;
 mod quota;
 pub mod fixture;
@@ -28,7 +29,7 @@ pub struct NamespaceArguments {
     /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 4.0, value_parser = positive)]
     seconds: f64,
-    /// CPU quota per node for the `scale` and `spread` benchmarks, in cores
+    /// CPU quota per node for the `scale`, `partitions` and `spread` benchmarks, in cores
     #[arg(long, default_value_t = 0.2, value_parser = positive)]
     cores: f64,
     /// Publish rate for the `fsync` and `move` benchmarks, in messages per second
@@ -49,6 +50,8 @@ pub struct NamespaceArguments {
 enum Part {
     /// Compare throughput under a CPU quota: nine namespaces on nine nodes versus one namespace on three nodes
     Scale,
+    /// Compare one queue under a CPU quota: nine partitions on nine nodes versus an ordinary namespace on three nodes
+    Partitions,
     /// Compare throughput under a CPU quota with leaders spread across three nodes versus all on one node
     Spread,
     /// Compare the fsync rate and maximum throughput of 16 namespaces with those of a single namespace
@@ -79,6 +82,11 @@ async fn measure(part: Part, arguments: &NamespaceArguments, dwell: &Path) -> an
             let cases = [("1 namespace, 3 nodes", (1, 3)), ("9 namespaces, 9 nodes", (9, 9))];
             let measure = async |(namespaces, nodes)| throughput::scale(dwell, namespaces, nodes, cores, seconds).await;
             compare(&format!("scale: nodes of {cores} cores"), &cases, rounds, measure).await
+        }
+        Part::Partitions => {
+            let cases = [("ordinary, 3 nodes", (0, 3)), ("9 partitions, 9 nodes", (9, 9))];
+            let measure = async |(count, nodes)| partitions::measure(dwell, count, nodes, cores, seconds).await;
+            compare(&format!("partitions: nodes of {cores} cores"), &cases, rounds, measure).await
         }
         Part::Spread => {
             let cases = [("led by one node", 1), ("leaders spread", 3)];

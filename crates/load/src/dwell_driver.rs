@@ -1,5 +1,7 @@
 //! The driver for Dwell.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use bytes::Bytes;
 use dwell_client::{
     Binding, Client, ClientOptions, ConsumeOptions, Consumer as Stream, Delivery as Leased, Error, ExchangeSettings,
@@ -37,12 +39,20 @@ pub struct DwellDriver {
     options: ClientOptions,
     mode: PublishMode,
     consuming: Vec<Client>,
+    /// The number of clients so far. Each starts at another address, as processes on different hosts would.
+    clients: AtomicUsize,
 }
 
 impl DwellDriver {
     /// Creates a driver for the nodes at `addresses`. Connections are opened on first use.
     pub fn new(addresses: Vec<String>, options: ClientOptions) -> Result<DwellDriver, Error> {
-        let mut driver = DwellDriver { addresses, options, mode: PublishMode::Plain, consuming: Vec::new() };
+        let mut driver = DwellDriver {
+            addresses,
+            options,
+            mode: PublishMode::Plain,
+            consuming: Vec::new(),
+            clients: AtomicUsize::new(0),
+        };
         driver.consuming = (0..CONSUMER_CONNECTIONS).map(|_| driver.client()).collect::<Result<_, _>>()?;
         Ok(driver)
     }
@@ -61,7 +71,9 @@ impl DwellDriver {
 
     /// Creates a client with its own connections, to simulate a separate process.
     fn client(&self) -> Result<Client, Error> {
-        Client::connect_with(&self.addresses, self.options.clone())
+        let mut addresses = self.addresses.clone();
+        addresses.rotate_left(self.clients.fetch_add(1, Ordering::Relaxed) % self.addresses.len().max(1));
+        Client::connect_with(addresses, self.options.clone())
     }
 }
 
