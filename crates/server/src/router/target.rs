@@ -107,11 +107,18 @@ impl Targets {
             groups = groups_named(&catalog, &name, call);
         }
 
-        let partition = call.head.extensions().get::<InPartition>().map(|partition| partition.0);
-        let record = groups.get(partition.unwrap_or(0)).cloned().ok_or_else(|| RequestError::no_namespace(&name))?;
+        let first = groups.first().ok_or_else(|| RequestError::no_namespace(&name))?;
+        // A restore can omit a partition, so the groups do not tell how many there are.
+        let count = first.partition.filter(|_| first.name != name).map(|partition| partition.count as usize);
+        let index = call.head.extensions().get::<InPartition>().map(|partition| partition.0);
+        let record = match count.and(index) {
+            Some(index) => find_partition(&groups, index).ok_or_else(|| missing_partition(&name, index))?,
+            None => first.clone(),
+        };
+
         let permit = permit.map(|permit| CatalogPermit { group_id: Some(record.group_id), ..permit });
-        if groups.len() > 1 && partition.is_none() && !call.is_about_node() {
-            return Ok((Target { partitions: Some(groups.len()), ..self.remote(record.group_id) }, permit));
+        if count.is_some() && index.is_none() && !call.is_about_node() {
+            return Ok((Target { partitions: count, ..self.remote(record.group_id) }, permit));
         }
 
         call.head.headers_mut().insert(metadata::GROUP, record.group_id.into());
@@ -207,6 +214,14 @@ fn groups_named(catalog: &Catalog, name: &str, call: &Call) -> Vec<Arc<Namespace
         Some(record) if record.partition.is_none() || call.is_about_group() => vec![record.clone()],
         _ => catalog.groups_of(name),
     }
+}
+
+fn find_partition(groups: &[Arc<NamespaceRecord>], index: usize) -> Option<Arc<NamespaceRecord>> {
+    groups.iter().find(|record| record.partition.is_some_and(|partition| partition.index as usize == index)).cloned()
+}
+
+fn missing_partition(namespace: &str, index: usize) -> Status {
+    unavailable(format!("partition {index} of namespace `{namespace}` was not restored; restore all of its partitions"))
 }
 
 /// Returns whether the local replica's view of the leadership is at least as recent as the view reported by peers. The

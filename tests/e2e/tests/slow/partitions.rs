@@ -1,12 +1,14 @@
 //! A partitioned namespace whose nodes fail.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dwell_client::{Client, ConsumeOptions, NamespaceSettings, PublisherOptions, QueueSettings};
-use dwell_test_support::environment::{TestCluster, patient, until};
+use dwell_test_support::environment::{TestCluster, binary, patient, until};
 use futures::future::try_join_all;
 
 use crate::partitions::{PARTITIONS, QUEUE, keyed, next, partition_of, shop};
+use crate::slow::backup::{Fresh, create};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_publish_is_stored_once_while_leaders_and_coordinators_are_killed() {
@@ -77,4 +79,28 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
     victim.start().unwrap();
     assert_eq!(partition_of(&next(&mut consumer).await), 2);
     until("all partitions have the queue", async || shop.queue_counts("later").await.is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_resumes_its_partitions_together_and_misses_none_silently() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    shop(&cluster.client(), NamespaceSettings::default()).await.publish((0..30).map(keyed).collect()).await.unwrap();
+    let repository = tempfile::tempdir().unwrap();
+    create(repository.path(), &cluster.client_addresses(), None).await.unwrap();
+
+    let whole = Fresh::new(1);
+    whole.restore(repository.path(), 1).await.unwrap();
+    let shop = whole.start().await.with_namespace("shop");
+    let mut resume = tokio::process::Command::new(binary().unwrap());
+    resume.args(["--server", &whole.cluster.client_addresses()[0], "cluster", "resume"]);
+    assert!(resume.output().await.unwrap().status.success());
+    assert_eq!(shop.pause_status("shop").await.unwrap(), None);
+    assert_eq!(shop.queue_counts(QUEUE).await.unwrap().ready, 30);
+
+    let partial = Fresh::new(1);
+    partial.restore_with(repository.path(), 1, &["--omit", "shop#1"]).await.unwrap();
+    partial.start().await;
+    let options = patient().namespace("shop").retry_deadline(Duration::from_secs(1));
+    let shop = Client::connect_with(partial.cluster.client_addresses(), options).unwrap();
+    assert!(shop.queue_counts(QUEUE).await.is_err(), "a count must not lack a partition");
 }
