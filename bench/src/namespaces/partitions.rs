@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use dwell_client::{ClientOptions, NamespaceSettings};
+use dwell_client::{ClientOptions, NamespaceSettings, QueueSettings};
 use dwell_load::{Consume, Due, DwellDriver, LoadReport, LoadSpec, Produce, Until};
 
 use super::fixture::{Fixture, Leaders, QUEUE, make, until};
@@ -14,9 +14,9 @@ const NAMESPACE: &str = "shop";
 /// The number of producers, and of consumers.
 const CLIENTS: u32 = 9;
 /// The number of messages that are due at one instant.
-const BURST: u64 = 45_000;
+const BURST: u64 = 18_000;
 /// The time for publishing them, which must suffice under the CPU quota.
-const BURST_LEAD_MS: u64 = 10_000;
+const BURST_LEAD_MS: u64 = 20_000;
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// Measures throughput, the lateness in a burst and the distribution of a backlog. 0 `partitions` means none.
@@ -31,6 +31,7 @@ pub async fn measure(
     let mut settings = NamespaceSettings::default().replicas(3);
     settings.partitions = partitions;
     fixture.client.create_namespace(NAMESPACE, settings).await?;
+    fixture.client.with_namespace(NAMESPACE).declare_queue(QUEUE, QueueSettings::default()).await?;
     fixture.limit(cores)?;
 
     // All clients have one IP address here, so they would all be sent to one coordinator.
