@@ -87,10 +87,10 @@ pub async fn create(
     Ok(Created { backup, bytes_sent: repository.transferred().sent_bytes - sent_before })
 }
 
-/// Lists all namespaces except `default`.
+/// Lists the Raft groups of all namespaces except `default`.
 async fn namespaces(client: &Client) -> Result<Vec<Namespace>, Error> {
     Ok(client
-        .list_namespaces()
+        .list_groups()
         .await?
         .into_iter()
         .filter(|namespace| namespace.name != DEFAULT_NAMESPACE && !namespace.deleting)

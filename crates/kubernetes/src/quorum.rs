@@ -41,7 +41,7 @@ pub(crate) struct Layout {
 impl Layout {
     /// Reads the layout. Fails if the cluster has no leader.
     pub async fn read(client: &Client) -> Result<Layout, Error> {
-        let mut namespaces = client.list_namespaces().await?;
+        let mut namespaces = client.list_groups().await?;
         // The entry for `default` does not distinguish voters from learners.
         namespaces.retain(|namespace| namespace.name != DEFAULT_NAMESPACE && !namespace.deleting);
         Ok(Layout { members: client.leader_status().await?.members, namespaces })

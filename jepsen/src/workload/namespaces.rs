@@ -25,7 +25,7 @@ pub use self::operations::{Operation, drain_and_remove, restore};
 /// # Errors
 /// Returns a description of the first condition that does not hold.
 pub async fn check_settled(client: &Client, data_directory: impl Fn(u64) -> PathBuf) -> Result<(), String> {
-    let namespaces = client.list_namespaces().await.map_err(|error: Error| error.to_string())?;
+    let namespaces = client.list_groups().await.map_err(|error: Error| error.to_string())?;
     for namespace in &namespaces {
         let is_placed = namespace.r#move.is_none() && namespace.node_ids.len() == namespace.replicas as usize;
         if !is_placed || namespace.leader_id.is_none() {

@@ -135,8 +135,7 @@ type Namespace struct {
 	// True if the relay of an outbox is absent or has a problem, as last reported by the leader. It is false if
 	// `leader_id` is unset. See `Outboxes.ListOutboxes`.
 	HasUnhealthyOutbox bool `protobuf:"varint,15,opt,name=has_unhealthy_outbox,json=hasUnhealthyOutbox,proto3" json:"has_unhealthy_outbox,omitempty"`
-	// The number of partitions of the namespace, or 0 if it has none. A list has an entry for each partition, whose name
-	// ends with `#` and its index.
+	// The number of partitions of the namespace, or 0 if it has none.
 	Partitions    uint32 `protobuf:"varint,16,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1126,7 +1125,10 @@ type ListNamespacesRequest struct {
 	// The maximum number of results to return, up to 1,000. If 0, the default of 100 is used.
 	PageSize uint32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` from the previous response, or empty for the first page.
-	PageToken     string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// If true, the list has an entry for each Raft group. A partitioned namespace is then replaced by its partitions, whose
+	// names end with `#` and their index.
+	ByGroup       bool `protobuf:"varint,3,opt,name=by_group,json=byGroup,proto3" json:"by_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1173,6 +1175,13 @@ func (x *ListNamespacesRequest) GetPageToken() string {
 		return x.PageToken
 	}
 	return ""
+}
+
+func (x *ListNamespacesRequest) GetByGroup() bool {
+	if x != nil {
+		return x.ByGroup
+	}
+	return false
 }
 
 // Response message for `Namespaces.ListNamespaces`.
@@ -1863,11 +1872,12 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"\x18DescribeNamespaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"N\n" +
 	"\x19DescribeNamespaceResponse\x121\n" +
-	"\tnamespace\x18\x01 \x01(\v2\x13.dwell.v1.NamespaceR\tnamespace\"S\n" +
+	"\tnamespace\x18\x01 \x01(\v2\x13.dwell.v1.NamespaceR\tnamespace\"n\n" +
 	"\x15ListNamespacesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x02 \x01(\tR\tpageToken\"u\n" +
+	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x19\n" +
+	"\bby_group\x18\x03 \x01(\bR\abyGroup\"u\n" +
 	"\x16ListNamespacesResponse\x123\n" +
 	"\n" +
 	"namespaces\x18\x01 \x03(\v2\x13.dwell.v1.NamespaceR\n" +

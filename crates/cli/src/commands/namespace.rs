@@ -264,6 +264,11 @@ async fn describe(client: &Client, name: &str, format: OutputFormat) -> anyhow::
         ("messages", of(messages, quotas.messages, |count| count.to_string())),
         ("bytes", of(bytes, quotas.bytes, bytes_text)),
     ];
+    if namespace.partitions > 0 {
+        let place = |it: Namespace| format!("{} on {}, leader {}", it.name, placement_text(&it), leader_text(&it));
+        rows.push(("partitions", namespace.partitions.to_string()));
+        rows.extend(client.groups_of(name).await?.into_iter().map(|partition| ("partition", place(partition))));
+    }
     rows.extend(status.into_iter().flat_map(|status| pause::rows(name, status)));
     if namespace.usage_hidden {
         rows.push(("usage", "hidden; requires the administrator role or the read pattern `.*`".to_owned()));

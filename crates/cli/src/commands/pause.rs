@@ -1,6 +1,5 @@
 //! Shows and ends the pause of restored namespaces, for `dwell namespace` and `dwell cluster`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dwell_client::{Client, PauseStatus};
@@ -69,11 +68,8 @@ pub async fn resume_all(global: &GlobalArguments) -> anyhow::Result<()> {
     let client = &global.client()?;
     // The listed `paused` flag is not used, because it is false while a namespace has no leader.
     let namespaces = client.list_namespaces().await?;
-    // Partitions are listed one by one, as `NAME#INDEX`, but resume together.
-    let names: BTreeSet<_> =
-        namespaces.iter().filter(|it| !it.deleting).filter_map(|it| it.name.split('#').next()).collect();
     let mut calls = Vec::new();
-    for name in names.into_iter().map(str::to_owned) {
+    for name in namespaces.into_iter().filter(|it| !it.deleting).map(|it| it.name) {
         calls.push(async move { (client.resume_namespace(name.clone()).await, name) });
     }
     let results: Vec<_> = stream::iter(calls).buffered(CONCURRENCY).collect().await;

@@ -230,7 +230,31 @@ impl Client {
 
     /// Returns all namespaces, including `default`, sorted by name.
     pub async fn list_namespaces(&self) -> Result<Vec<v1::Namespace>, Error> {
-        let request = |page_token| v1::ListNamespacesRequest { page_size: PAGE, page_token };
+        self.read_namespaces(false).await
+    }
+
+    /// Returns all Raft groups, sorted by name. A partitioned namespace has one per partition, named as in `shop#0`, and
+    /// any other namespace has one with its own name.
+    pub async fn list_groups(&self) -> Result<Vec<v1::Namespace>, Error> {
+        self.read_namespaces(true).await
+    }
+
+    /// Returns the Raft groups of one namespace, or the one partition that `name` names. See [`Self::list_groups`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the namespace does not exist.
+    pub async fn groups_of(&self, name: &str) -> Result<Vec<v1::Namespace>, Error> {
+        let namespace = self.describe_namespace(name).await?;
+        if namespace.partitions == 0 || name.contains('#') {
+            return Ok(vec![namespace]);
+        }
+        let names = (0..namespace.partitions).map(|index| format!("{name}#{index}"));
+        futures::future::try_join_all(names.map(|name| self.describe_namespace(name))).await
+    }
+
+    async fn read_namespaces(&self, by_group: bool) -> Result<Vec<v1::Namespace>, Error> {
+        let request = |page_token| v1::ListNamespacesRequest { page_size: PAGE, page_token, by_group };
         self.read_pages(request, |page| (page.namespaces, page.next_page_token)).await
     }
 

@@ -30,6 +30,9 @@ pub struct Namespace {
     group_id: u64,
     /// The desired number of replicas.
     replicas: u32,
+    /// The number of partitions. Absent if the namespace has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partitions: Option<u32>,
     /// The nodes that host the replicas.
     node_ids: Vec<u64>,
     leader_id: Option<u64>,
@@ -80,6 +83,7 @@ impl From<v1::Namespace> for Namespace {
             name,
             group_id: namespace.group_id,
             replicas,
+            partitions: present(namespace.partitions),
             node_ids,
             leader_id,
             deleting: namespace.deleting,
@@ -110,7 +114,7 @@ async fn list_namespaces(
     caller: Caller,
     Query(Paging { page_size, page_token }): Query<Paging>,
 ) -> Result<Json<NamespacePage>> {
-    let page = caller.read(v1::ListNamespacesRequest { page_size, page_token }).await?;
+    let page = caller.read(v1::ListNamespacesRequest { page_size, page_token, by_group: false }).await?;
     Ok(Json(NamespacePage { namespaces: convert_all(page.namespaces), next_page_token: present(page.next_page_token) }))
 }
 

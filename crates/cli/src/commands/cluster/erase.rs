@@ -23,7 +23,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let client = global.client()?;
     let RequestErasureResponse { request_id, archived_until_ms } = client.request_erasure().await?;
     let members = client.discover().await?.members;
-    let namespaces = client.list_namespaces().await?;
+    let namespaces = client.list_groups().await?;
     let nodes = members.iter().map(async |member| {
         let id = member.node_id;
         let hosted = namespaces.iter().filter(|namespace| namespace.node_ids.contains(&id));
@@ -51,7 +51,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
             anyhow::bail!("node {}: {problem}; run the command again", member.node_id);
         }
     }
-    let current = client.list_namespaces().await?;
+    let current = client.list_groups().await?;
     let moved = current.iter().find(|now| {
         namespaces
             .iter()

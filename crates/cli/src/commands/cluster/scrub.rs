@@ -17,8 +17,8 @@ pub async fn run(global: &GlobalArguments, node_id: Option<u64>) -> anyhow::Resu
     let mut members = client.discover().await?.members;
     members.retain(|member| node_id.is_none_or(|id| id == member.node_id));
     let mut namespaces = match global.named_namespace() {
-        Some(name) => vec![client.describe_namespace(name).await?],
-        None => client.list_namespaces().await?,
+        Some(name) => client.groups_of(name).await?,
+        None => client.list_groups().await?,
     };
     // Check the `default` namespace last, because the node restarts if that namespace is corrupt.
     namespaces.sort_by_key(|namespace| namespace.name == DEFAULT_NAMESPACE);

@@ -1,5 +1,6 @@
 //! Namespace and placement operations.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -175,12 +176,17 @@ impl NamespacesHandler {
         call: &CallContext,
         request: v1::ListNamespacesRequest,
     ) -> Result<v1::ListNamespacesResponse, RequestError> {
-        let v1::ListNamespacesRequest { page_size, page_token } = &request;
+        let v1::ListNamespacesRequest { page_size, page_token, by_group } = &request;
         let page_size = validate::page_size(*page_size)?;
         let catalog = self.catalog(call.consistency()).await?;
         let leads = self.cluster_view.leads();
-        let mut all: Vec<_> =
-            catalog.namespaces().chain(catalog.deleting()).map(|record| namespace_of(record, &leads)).collect();
+        let mut entries = BTreeMap::<_, Vec<_>>::new();
+        for record in catalog.namespaces().chain(catalog.deleting()) {
+            let name = if *by_group { record.name.as_str() } else { record.namespace() };
+            entries.entry((name, record.is_deleting)).or_default().push(namespace_of(record, &leads));
+        }
+
+        let mut all: Vec<_> = entries.into_iter().filter_map(|((name, _), groups)| combined(name, groups)).collect();
         all.push(self.describe_default().await?);
         all.retain(|it| it.name > *page_token && call.caller.clone().within(&it.name).meets(&Requirement::Admitted));
         all.sort_by(|one, other| one.name.cmp(&other.name));
@@ -433,12 +439,23 @@ fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
     }
 }
 
-/// Describes a partitioned namespace, or returns `None` if there are no `partitions`. It has a leader, and totals, only
-/// while every partition has one.
+/// Describes a partitioned namespace, or returns `None` if there are no `partitions`.
 fn sum(partitions: &[Arc<NamespaceRecord>], leads: &Leads) -> Option<v1::Namespace> {
-    let first = partitions.first()?;
-    let mut whole = v1::Namespace { name: first.namespace().to_owned(), ..namespace_of(first, leads) };
-    for partition in partitions[1..].iter().map(|record| namespace_of(record, leads)) {
+    combined(partitions.first()?.namespace(), partitions.iter().map(|record| namespace_of(record, leads)))
+}
+
+/// Describes Raft groups as one namespace. It has a leader, and totals, only while every partition has one.
+fn combined(name: &str, groups: impl IntoIterator<Item = v1::Namespace>) -> Option<v1::Namespace> {
+    let mut groups = groups.into_iter();
+    let first = groups.next()?;
+    if first.name == name {
+        return Some(first);
+    }
+
+    let mut whole = v1::Namespace { name: name.to_owned(), ..first };
+    let mut count = 1;
+    for partition in groups {
+        count += 1;
         whole.node_ids.extend(partition.node_ids);
         whole.leader_id = partition.leader_id.and(whole.leader_id);
         whole.messages += partition.messages;
@@ -449,8 +466,9 @@ fn sum(partitions: &[Arc<NamespaceRecord>], leads: &Leads) -> Option<v1::Namespa
 
     whole.node_ids.sort_unstable();
     whole.node_ids.dedup();
-    if whole.leader_id.is_none() {
-        whole = v1::Namespace { queues: 0, messages: 0, bytes: 0, ..whole };
+    // A restore can omit a partition.
+    if whole.leader_id.is_none() || count < whole.partitions {
+        whole = v1::Namespace { leader_id: None, queues: 0, messages: 0, bytes: 0, ..whole };
     }
     Some(whole)
 }
