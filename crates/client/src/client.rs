@@ -248,17 +248,29 @@ impl Client {
     ///
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn describe_queue(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
-        let message = v1::DescribeQueueRequest { queue: queue.into(), renew: false };
+        let message = v1::DescribeQueueRequest { queue: queue.into(), ..Default::default() };
         Ok(self.read(message).await?.queue.unwrap_or_default())
     }
 
-    /// Restarts a queue's idle TTL, if it has one, and returns the queue. Any permission on the queue suffices.
+    /// Like [`Self::describe_queue`], but succeeds while some partitions of the namespace are unavailable. The result
+    /// names them in [`missing_partitions`](v1::Queue::missing_partitions).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
+    pub async fn describe_queue_partially(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
+        let message = v1::DescribeQueueRequest { queue: queue.into(), renew: false, allow_partial: true };
+        Ok(self.read(message).await?.queue.unwrap_or_default())
+    }
+
+    /// Restarts a queue's idle TTL, if it has one, and returns the queue as [`Self::describe_queue_partially`] does. Any
+    /// permission on the queue suffices.
     ///
     /// # Errors
     ///
     /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn renew_queue(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
-        let message = v1::DescribeQueueRequest { queue: queue.into(), renew: true };
+        let message = v1::DescribeQueueRequest { queue: queue.into(), renew: true, allow_partial: true };
         Ok(self.core.call(Policy::WRITE, message).await.result?.queue.unwrap_or_default())
     }
 

@@ -8,6 +8,10 @@ mod consume;
 mod receive;
 mod topology;
 mod schedules;
+mod queues;
+mod activity;
+mod finished_jobs;
+mod time;
 mod reads;
 mod search;
 
@@ -15,7 +19,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use dwell_proto::api::{Broker, MessageStream, Operation};
-use dwell_proto::v1::{ErrorReason, PublishRequest};
+use dwell_proto::limits::{PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX};
+use dwell_proto::v1::{ErrorReason, Failure, PublishRequest};
 use futures::future::{join_all, try_join_all};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -64,6 +69,15 @@ impl Coordinator {
 
     fn count(&self) -> usize {
         self.partitions.len()
+    }
+
+    /// Returns the size of a page. Partitions cannot check it, because they are asked for other sizes.
+    fn page_size(requested: u32) -> Result<usize, Status> {
+        if requested > PAGE_SIZE_MAX {
+            let problem = format!("must be between 0 and {PAGE_SIZE_MAX} (got {requested})");
+            return Err(Failure::invalid_field("page_size", &problem).into());
+        }
+        Ok(if requested == 0 { PAGE_SIZE_DEFAULT } else { requested } as usize)
     }
 
     async fn call<O: Operation>(&self, partition: usize, request: O) -> Result<O::Response, Status> {

@@ -21,6 +21,11 @@ pub fn incomplete(cause: &Status) -> Status {
     ErrorReason::Unavailable.status(format!("not every partition has completed the call: {}", cause.message()))
 }
 
+/// Returns the error for a page token that no coordinator of this namespace has issued.
+pub fn invalid_token() -> Status {
+    Failure::invalid_field("page_token", "is not a token of this namespace").into()
+}
+
 /// Returns whether a partition has stored this refusal as the outcome of a producer's request.
 pub fn is_stored(status: &Status) -> bool {
     Failure::from(status).get(SEQUENCE_USED).is_some()

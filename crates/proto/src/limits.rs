@@ -1,4 +1,4 @@
-//! The valid ranges of a queue's rate, concurrency and history settings, and the limits of batches and streams.
+//! The valid ranges of a queue's rate, concurrency and history settings, and the limits of pages, batches and streams.
 //!
 //! The server enforces them. Clients can also check them, to report an error under their own name for a setting.
 
@@ -21,6 +21,11 @@ pub const HISTORY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 pub const FAILED_RETENTION_MS_MIN: u64 = 1000;
 /// Minimum size limit of a queue's failed messages.
 pub const FAILED_BYTES_MIN: u64 = 4 * 1024;
+
+/// The page size of a list request that has none.
+pub const PAGE_SIZE_DEFAULT: u32 = 100;
+/// Maximum page size of a list request.
+pub const PAGE_SIZE_MAX: u32 = 1000;
 
 /// Maximum number of recalls and reschedules in a batch.
 pub const BATCHED_MUTATIONS_MAX: usize = 256;

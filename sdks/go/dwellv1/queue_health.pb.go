@@ -576,11 +576,12 @@ type QueueConsumer struct {
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	// The consumer's user. Empty if authentication is disabled.
 	User string `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
-	// The state of the session.
+	// The state of the session. In a partitioned namespace, a consumer is busy whenever it holds a message.
 	State ConsumerState `protobuf:"varint,5,opt,name=state,proto3,enum=dwell.v1.ConsumerState" json:"state,omitempty"`
 	// The number of messages that the consumer holds.
 	Leases uint64 `protobuf:"varint,6,opt,name=leases,proto3" json:"leases,omitempty"`
-	// The maximum number of messages that the consumer accepts (the prefetch count).
+	// The maximum number of messages that the consumer accepts (the prefetch count). It is 0 in a partitioned namespace,
+	// whose partitions do not know it.
 	Credit        uint32 `protobuf:"varint,7,opt,name=credit,proto3" json:"credit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

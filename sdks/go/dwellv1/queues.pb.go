@@ -1674,9 +1674,11 @@ type Queue struct {
 	// With the metadata `dwell-queue-id`, a call that deletes, binds, unbinds or receives from a queue, or that recalls,
 	// reschedules, expires, retries or moves its messages, treats a queue with any other ID as missing. The check is atomic
 	// with the change. Other calls and dry runs ignore the metadata. For consumers, see `Attach.queue_id`.
-	Id            uint64 `protobuf:"varint,45,opt,name=id,proto3" json:"id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Id uint64 `protobuf:"varint,45,opt,name=id,proto3" json:"id,omitempty"`
+	// The partitions that the counts, totals and health do not cover. Empty unless the request had `allow_partial`.
+	MissingPartitions []uint32 `protobuf:"varint,46,rep,packed,name=missing_partitions,json=missingPartitions,proto3" json:"missing_partitions,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -1882,6 +1884,13 @@ func (x *Queue) GetId() uint64 {
 		return x.Id
 	}
 	return 0
+}
+
+func (x *Queue) GetMissingPartitions() []uint32 {
+	if x != nil {
+		return x.MissingPartitions
+	}
+	return nil
 }
 
 // Request message for `Queues.DeclareQueue`.
@@ -2430,7 +2439,9 @@ type DescribeQueueRequest struct {
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// If true, the call also restarts the queue's idle TTL, like a passive declaration in AMQP. This is ignored if the
 	// user may only view or browse the queue. Do not combine this with a stale read.
-	Renew         bool `protobuf:"varint,3,opt,name=renew,proto3" json:"renew,omitempty"`
+	Renew bool `protobuf:"varint,3,opt,name=renew,proto3" json:"renew,omitempty"`
+	// If true, the call succeeds while some partitions of the namespace are unavailable. See `Queue.missing_partitions`.
+	AllowPartial  bool `protobuf:"varint,4,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2475,6 +2486,13 @@ func (x *DescribeQueueRequest) GetQueue() string {
 func (x *DescribeQueueRequest) GetRenew() bool {
 	if x != nil {
 		return x.Renew
+	}
+	return false
+}
+
+func (x *DescribeQueueRequest) GetAllowPartial() bool {
+	if x != nil {
+		return x.AllowPartial
 	}
 	return false
 }
@@ -2649,7 +2667,7 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\breplaced\x18\x1a \x01(\x04R\breplaced\x12\x18\n" +
 	"\arevoked\x18\x1b \x01(\x04R\arevoked\x12\x18\n" +
 	"\asnoozed\x18\x1c \x01(\x04R\asnoozed\x12%\n" +
-	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xcd\a\n" +
+	"\x0efailed_dropped\x18\x1d \x01(\x04R\rfailedDropped\"\xfc\a\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x123\n" +
 	"\bsettings\x18\x02 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12-\n" +
@@ -2679,7 +2697,8 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"pushSigned\x12\x1d\n" +
 	"\n" +
 	"push_owner\x18( \x01(\tR\tpushOwner\x12\x0e\n" +
-	"\x02id\x18- \x01(\x04R\x02id\"\xa5\x01\n" +
+	"\x02id\x18- \x01(\x04R\x02id\x12-\n" +
+	"\x12missing_partitions\x18. \x03(\rR\x11missingPartitions\"\xa5\x01\n" +
 	"\x13DeclareQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x123\n" +
 	"\bsettings\x18\x03 \x01(\v2\x17.dwell.v1.QueueSettingsR\bsettings\x12#\n" +
@@ -2718,10 +2737,11 @@ const file_dwell_v1_queues_proto_rawDesc = "" +
 	"\x0funhealthy_first\x18\x06 \x01(\bR\x0eunhealthyFirstJ\x04\b\x01\x10\x02\"e\n" +
 	"\x12ListQueuesResponse\x12'\n" +
 	"\x06queues\x18\x01 \x03(\v2\x0f.dwell.v1.QueueR\x06queues\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"H\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"m\n" +
 	"\x14DescribeQueueRequest\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x14\n" +
-	"\x05renew\x18\x03 \x01(\bR\x05renewJ\x04\b\x01\x10\x02\">\n" +
+	"\x05renew\x18\x03 \x01(\bR\x05renew\x12#\n" +
+	"\rallow_partial\x18\x04 \x01(\bR\fallowPartialJ\x04\b\x01\x10\x02\">\n" +
 	"\x15DescribeQueueResponse\x12%\n" +
 	"\x05queue\x18\x01 \x01(\v2\x0f.dwell.v1.QueueR\x05queue*X\n" +
 	"\n" +

@@ -19,7 +19,7 @@ use crate::delivery::source_queue::SourceQueue;
 use crate::delivery::unacked::UnackedDelivery;
 use crate::error::{Code, Failure};
 use crate::io::transfer::DeliveryMethod;
-use crate::topology::queues::{DIRECT_REPLY_TO, queue_error, random_name};
+use crate::topology::queues::{self, DIRECT_REPLY_TO, queue_error, random_name};
 
 const REJECTED: Settlement = Settlement::Retry(RequeueCause::Reject);
 /// The outcome of a last attempt that may never have reached a handler. Like one of several abandoned deliveries, it is
@@ -117,7 +117,8 @@ impl Channel {
         }
         let (queue, client) = self.context.topology.consumable_queue(self.resolve_queue_name(queue)?).await?;
         let source = Arc::new(SourceQueue::new(&queue, ConsumerArguments::default()));
-        let Queue { name: queue, counts, .. } = queue;
+        let remaining = queues::ready(&queue).saturating_sub(1);
+        let queue = queue.name;
         let received = match client.receive(&queue, 1, Duration::ZERO).await {
             Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::ResourceLocked, reason.message)),
             received => received.map_err(|error| queue_error(&queue, error))?,
@@ -126,7 +127,7 @@ impl Channel {
             self.outbox.write(&Reply::GotNothing);
             return Ok(());
         };
-        let messages = u32::try_from(counts.unwrap_or_default().ready.saturating_sub(1)).unwrap_or(u32::MAX);
+        let messages = u32::try_from(remaining).unwrap_or(u32::MAX);
         self.has_get_deliveries |= !no_ack;
         self.send(delivery, source, DeliveryMethod::Get(messages), None, no_ack);
         Ok(())

@@ -61,7 +61,7 @@ impl SourceQueue {
 
     /// Returns true if the queue has been deleted, even if its name has been reused.
     pub async fn is_deleted(&self, client: &Client) -> Result<bool, Error> {
-        match client.describe_queue(self.name.as_str()).await {
+        match client.describe_queue_partially(self.name.as_str()).await {
             Ok(queue) => Ok(queue.id != self.id),
             Err(error @ Error::NotFound(_)) if !error.is_namespace_not_found() => Ok(true),
             Err(error) => Err(error),

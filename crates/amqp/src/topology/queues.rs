@@ -140,7 +140,7 @@ impl Topology {
 
     /// Looks up a queue, returning `None` if it does not exist.
     pub async fn describe(&self, queue: &str) -> Result<Option<Queue>, Failure> {
-        match self.client.describe_queue(queue).await {
+        match self.client.describe_queue_partially(queue).await {
             Ok(existing) => Ok(Some(existing)),
             // The caller's next request fails with an error that names the permission that it needs.
             Err(Error::PermissionDenied(_)) => Ok(Some(named(queue))),
@@ -234,8 +234,11 @@ fn named(queue: &str) -> Queue {
 }
 
 /// Returns the number of ready messages in a queue.
+///
+/// AMQP cannot mark a count as partial. An unavailable partition therefore counts as one message, so that no client takes
+/// the queue for empty.
 pub fn ready(queue: &Queue) -> u64 {
-    queue.counts.unwrap_or_default().ready
+    queue.counts.unwrap_or_default().ready + queue.missing_partitions.len() as u64
 }
 
 /// Generates a name for a server-named queue.

@@ -1,16 +1,15 @@
-//! Descriptions of queues, and lookups of single messages.
+//! Lookups of single messages, and totals of messages.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use dwell_proto::api::Operation;
 use dwell_proto::peer;
-use dwell_proto::v1::{self, QueueStatus};
+use dwell_proto::v1;
 use futures::future::try_join_all;
 use tonic::Status;
 
 use super::Coordinator;
-use crate::error::refuse_if;
 use crate::key::{partition_of_key, partition_of_sequence};
 use crate::sum::Sum as _;
 
@@ -18,17 +17,6 @@ use crate::sum::Sum as _;
 const DELAY_QUEUES_MAX: usize = 100;
 /// The maximum length of [`v1::GetTimelineResponse::queues`].
 const TIMELINE_QUEUES_MAX: usize = 50;
-
-/// The statuses from worst to best.
-const STATUSES: [QueueStatus; 7] = [
-    QueueStatus::Stalled,
-    QueueStatus::Failing,
-    QueueStatus::Late,
-    QueueStatus::Paused,
-    QueueStatus::Closed,
-    QueueStatus::Waiting,
-    QueueStatus::Healthy,
-];
 
 /// A request about the messages with an ID, or about one message.
 pub trait NamesMessage: Operation {
@@ -56,37 +44,6 @@ impl Coordinator {
             (message_id, _) => partition_of_key(message_id, self.count()),
         };
         self.call(partition, request).await
-    }
-
-    /// Adds up the counts of all partitions.
-    pub async fn get_queue_counts(
-        &self,
-        request: v1::GetQueueCountsRequest,
-    ) -> Result<v1::GetQueueCountsResponse, Status> {
-        let mut counts = None;
-        self.call_all(request).await?.iter().for_each(|answer| counts.add(&answer.counts));
-        Ok(v1::GetQueueCountsResponse { counts })
-    }
-
-    /// Describes a queue with the totals of all partitions, and the health of the worst.
-    pub async fn describe_queue(&self, request: v1::DescribeQueueRequest) -> Result<v1::DescribeQueueResponse, Status> {
-        let queues = self.call_all(request).await?.into_iter().filter_map(|answer| answer.queue);
-        Ok(v1::DescribeQueueResponse { queue: queues.reduce(merged) })
-    }
-
-    /// Lists the queues of partition 0, each as [`Self::describe_queue`] describes it.
-    pub async fn list_queues(&self, request: v1::ListQueuesRequest) -> Result<v1::ListQueuesResponse, Status> {
-        refuse_if(request.unhealthy_first, "listing unhealthy queues first")?;
-        let mut page = self.first(request.clone()).await?;
-        let Some(last) = page.queues.last().map(|queue| queue.name.clone()) else { return Ok(page) };
-
-        let others = (1..self.count()).map(|partition| self.queues_through(partition, request.clone(), &last));
-        for queue in try_join_all(others).await?.into_iter().flatten() {
-            if let Ok(index) = page.queues.binary_search_by(|listed| listed.name.cmp(&queue.name)) {
-                page.queues[index] = merged(std::mem::take(&mut page.queues[index]), queue);
-            }
-        }
-        Ok(page)
     }
 
     /// Adds up the messages in each delay queue.
@@ -181,49 +138,4 @@ impl Coordinator {
         let pauses = self.call_all(request).await?.into_iter().filter_map(|answer| answer.pause);
         Ok(v1::GetPauseStatusResponse { pause: pauses.reduce(merge) })
     }
-
-    /// Lists a partition's queues at least up to the name `last`. Its pages can end elsewhere than those of partition 0.
-    async fn queues_through(
-        &self,
-        partition: usize,
-        mut request: v1::ListQueuesRequest,
-        last: &str,
-    ) -> Result<Vec<v1::Queue>, Status> {
-        let mut queues: Vec<v1::Queue> = Vec::new();
-        loop {
-            let page = self.call(partition, request.clone()).await?;
-            queues.extend(page.queues);
-            if page.next_page_token.is_empty() || queues.last().is_some_and(|queue| *queue.name >= *last) {
-                return Ok(queues);
-            }
-            request.page_token = page.next_page_token;
-        }
-    }
-}
-
-fn merged(mut total: v1::Queue, other: v1::Queue) -> v1::Queue {
-    total.counts.add(&other.counts);
-    total.totals.add(&other.totals);
-    total.rates.add(&other.rates);
-    if let (Some(total), Some(other)) = (&mut total.settings, &other.settings) {
-        total.messages_max += other.messages_max;
-        total.bytes_max += other.bytes_max;
-        total.ready_bytes_max += other.ready_bytes_max;
-    }
-    total.deliverable += other.deliverable;
-    total.history_bytes += other.history_bytes;
-    total.has_suspect |= other.has_suspect;
-    // A consumer attaches to every partition.
-    total.consumers = total.consumers.max(other.consumers);
-    total.oldest_due_at_ms =
-        [total.oldest_due_at_ms, other.oldest_due_at_ms].into_iter().filter(|at_ms| *at_ms != 0).min().unwrap_or(0);
-
-    let rank = |health: &v1::QueueHealth| STATUSES.iter().position(|status| *status == health.status());
-    total.health = [total.health, other.health].into_iter().flatten().min_by_key(rank);
-    for warning in other.warnings {
-        if !total.warnings.contains(&warning) {
-            total.warnings.push(warning);
-        }
-    }
-    total
 }

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes};
 use dwell_proto::api::{MessageStream, Operation};
-use dwell_proto::v1::{self, Failure};
+use dwell_proto::v1;
 use futures::{TryStreamExt as _, stream};
 use tonic::Status;
 
 use super::Coordinator;
+use crate::error::invalid_token;
 use crate::sum::Sum as _;
 
 /// The number of messages that a search returns if its request has no limit.
@@ -84,7 +85,7 @@ impl Coordinator {
         let token = request.page_token();
         let mut partition = token.try_get_u8().map_or(0, usize::from);
         if partition >= self.count() {
-            return Err(Failure::invalid_field("page_token", "is not a token of this namespace").into());
+            return Err(invalid_token());
         }
 
         loop {

@@ -10,6 +10,36 @@ use tonic::Status;
 use super::Coordinator;
 use crate::error::{incomplete, is_uncertain, refuse_if};
 
+/// A request that applications repeat whenever they start.
+pub trait Declaration: Operation {
+    /// Returns the name of the queue, exchange or calendar. That of a binding is its source.
+    fn subject(&self) -> &str;
+}
+
+impl Declaration for v1::DeclareQueueRequest {
+    fn subject(&self) -> &str {
+        &self.queue
+    }
+}
+
+impl Declaration for v1::DeclareExchangeRequest {
+    fn subject(&self) -> &str {
+        &self.exchange
+    }
+}
+
+impl Declaration for v1::BindRequest {
+    fn subject(&self) -> &str {
+        self.binding.as_ref().map_or("", |binding| &binding.exchange)
+    }
+}
+
+impl Declaration for v1::DeclareCalendarRequest {
+    fn subject(&self) -> &str {
+        &self.calendar
+    }
+}
+
 impl Coordinator {
     /// Lets partition 0 decide a change, and returns when all partitions have applied it.
     pub async fn change_topology<O: Operation>(&self, request: O) -> Result<O::Response, Status> {
@@ -18,11 +48,23 @@ impl Coordinator {
         Ok(response)
     }
 
-    /// Like [`Self::change_topology`], unless a setting would need one view of the whole queue.
+    /// Like [`Self::change_topology`], but does not wait for changes to other objects. Otherwise, one change that cannot
+    /// reach a partition would keep all applications from starting.
+    pub async fn declare<D: Declaration>(&self, request: D) -> Result<D::Response, Status> {
+        let query = SyncTopologyRequest { subject: Some(request.subject().to_owned()), ..Default::default() };
+        let response = self.first(request).await?;
+
+        if self.first(query).await.map_err(|status| incomplete(&status))?.is_subject_pending {
+            self.relay_topology().await.map_err(|status| incomplete(&status))?;
+        }
+        Ok(response)
+    }
+
+    /// Like [`Self::declare`], unless a setting would need one view of the whole queue.
     pub async fn declare_queue(&self, request: v1::DeclareQueueRequest) -> Result<v1::DeclareQueueResponse, Status> {
         refuse_if(request.queue.starts_with(REPLY_QUEUE_PREFIX), "reply queues")?;
         request.settings.as_ref().map_or(Ok(()), check_settings)?;
-        self.change_topology(request).await
+        self.declare(request).await
     }
 
     /// See [`Self::declare_queue`].
@@ -45,7 +87,7 @@ impl Coordinator {
         request: v1::DeclareExchangeRequest,
     ) -> Result<v1::DeclareExchangeResponse, Status> {
         refuse_if(request.auto_delete, "auto-delete exchanges")?;
-        self.change_topology(request).await
+        self.declare(request).await
     }
 
     /// Deletes a queue unconditionally. The number of messages is counted just before.

@@ -112,7 +112,7 @@ operations! {
             vec![if has_calendar { Admitted } else { User }]
         };
         // Calendars. Anyone can use one, and so learn its hours, but a change moves other people's work.
-        DeclareCalendarRequest => calendars.declare_calendar, Change, change_topology, |it| vec![Configure(&it.calendar)];
+        DeclareCalendarRequest => calendars.declare_calendar, Change, declare, |it| vec![Configure(&it.calendar)];
         ImportDatesRequest => calendars.import_dates, Change, change_topology, |it| vec![Configure(&it.calendar)];
         DeleteCalendarRequest => calendars.delete_calendar, Change, change_topology, |it| vec![Configure(&it.calendar)];
         GetCalendarRequest => calendars.get_calendar, Status, get_calendar, |_| vec![Admitted];
@@ -139,12 +139,12 @@ operations! {
         DeclareQueueRequest => queues.declare_queue, Change, declare_queue, declared;
         UpdateQueueRequest => queues.update_queue, Change, update_queue, updated;
         DeleteQueueRequest => queues.delete_queue, Change, delete_queue, |it| vec![Configure(&it.queue)];
-        ListConsumersRequest => queues.list_consumers, Status, refuse, |it| vec![List(&it.queue)];
+        ListConsumersRequest => queues.list_consumers, Status, list_consumers, |it| vec![List(&it.queue)];
         ListDelayQueuesRequest => queues.list_delay_queues, Status, list_delay_queues, |it| match it.queue.as_str() {
             "" => vec![Admitted],
             queue => vec![List(queue)],
         };
-        GetQueueSamplesRequest => queues.get_queue_samples, Status, refuse, |it| vec![List(&it.queue)];
+        GetQueueSamplesRequest => queues.get_queue_samples, Status, get_queue_samples, |it| vec![List(&it.queue)];
         ListQueuesRequest => queues.list_queues, Status, list_queues, |_| vec![Admitted];
         DescribeQueueRequest => queues.describe_queue, Status, describe_queue, |it| match it.renew {
             // A responder checks whether a requester is still waiting. The queue's random name is its authorization.
@@ -159,7 +159,7 @@ operations! {
         DeleteExchangeRequest => exchanges.delete_exchange, Change, delete_exchange, |it| vec![Configure(&it.exchange)];
         ListExchangesRequest => exchanges.list_exchanges, Status, first,
             |it| vec![if it.exact { List(&it.prefix) } else { Admitted }];
-        BindRequest => exchanges.bind, Change, change_topology, |it| binding(it.binding.as_ref());
+        BindRequest => exchanges.bind, Change, declare, |it| binding(it.binding.as_ref());
         UnbindRequest => exchanges.unbind, Change, change_topology, |it| binding(it.binding.as_ref());
         ListBindingsRequest => exchanges.list_bindings, Status, first, |_| vec![Admitted];
         // Only administrators may change policies, because a policy can redirect or delete any queue's messages.
@@ -203,7 +203,7 @@ operations! {
         GetMessageRequest => inventory.get_message, Content, by_message, |it| vec![Browse(&it.queue)];
         GetHistoryRequest => inventory.get_history, Content, by_message, |it| vec![Browse(&it.queue)];
         GetJobHistoryRequest => inventory.get_job_history, Content, by_message, |it| vec![Browse(&it.queue)];
-        ListFinishedJobsRequest => inventory.list_finished_jobs, Content, refuse, |it| vec![Browse(&it.queue)];
+        ListFinishedJobsRequest => inventory.list_finished_jobs, Content, list_finished_jobs, |it| vec![Browse(&it.queue)];
         ListErrorGroupsRequest => inventory.list_error_groups, Content, list_error_groups,
             |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
         ExportMessagesRequest => inventory.export_messages, Content, page_in_turn, |it| vec![Browse(&it.queue)];
@@ -215,9 +215,9 @@ operations! {
             |it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }];
         GetPauseStatusRequest => pause.get_pause_status, Status, get_pause_status, |_| vec![Admitted];
         ResumeNamespaceRequest => pause.resume_namespace, Change, resume, |_| vec![Administrator];
-        GetTimeZonesRequest => zones.get_time_zones, Status, first, |_| vec![User];
+        GetTimeZonesRequest => zones.get_time_zones, Status, get_time_zones, |_| vec![User];
         TransferLeaderRequest => membership.transfer_leader, Change, refuse, |_| vec![Administrator];
-        AdvanceClockRequest => time.advance_clock, Change, refuse, |_| vec![Administrator];
+        AdvanceClockRequest => time.advance_clock, Change, advance_clock, |_| vec![Administrator];
     }
     Profile { is_diagnostic: true, ..Profile::new(Scope::Replica, Size::Small) } => {
         // Any user may read the cluster status, because clients need it to find the leader.
@@ -248,7 +248,7 @@ operations! {
         SyncTopologyRequest => partitions.sync_topology, Status, refuse, |_| vec![User];
         GetWorkloadRequest => partitions.get_workload, Status, refuse, |it| vec![viewed(&it.queue)];
         AwaitReadyRequest => partitions.await_ready, Status, refuse, |it| vec![Read(&it.queue)];
-        LoadTimeZonesRequest => zones.load_time_zones, Change, refuse, |_| vec![Administrator];
+        LoadTimeZonesRequest => zones.load_time_zones, Change, load_time_zones, |_| vec![Administrator];
     }
     Profile::new(Scope::System, Size::Small) => {
         AddMemberRequest => membership.add_member, Change, first, |_| vec![Membership];

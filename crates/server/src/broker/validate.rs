@@ -65,14 +65,11 @@ use std::collections::BTreeMap;
 
 use dwell_machine::limits::{HEADERS_BYTES_MAX, HEADERS_MAX, HORIZON_MS, NAME_BYTES_MAX};
 use dwell_machine::limits::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use dwell_proto::limits::{PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX};
 use dwell_proto::v1;
 
 use crate::admission::units::{format_bytes, format_duration};
 use crate::broker::error::Invalid;
-
-/// The default page size for list requests.
-const PAGE_SIZE_DEFAULT: u32 = 100;
-const PAGE_SIZE_MAX: u32 = 1000;
 
 /// The configurable limits for request validation.
 #[derive(Debug, Clone, Copy)]

@@ -55,7 +55,7 @@ impl PartitionsHandler {
         request: peer::SyncTopologyRequest,
     ) -> Result<peer::SyncTopologyResponse, RequestError> {
         self.check_partition()?;
-        let peer::SyncTopologyRequest { changes, read_after, trim_through } = request;
+        let peer::SyncTopologyRequest { changes, read_after, trim_through, subject } = request;
         let replay = |change| TopologyChange::decode(change).map(|it| Command::ReplayTopologyChange(Box::new(it)));
         let commands: Result<Vec<_>, _> = changes.into_iter().map(replay).collect();
         let mut commands =
@@ -77,7 +77,8 @@ impl PartitionsHandler {
         let read = self.executor.group().reads().read_rows(Consistency::Linearizable, move |machine, store| {
             let (trimmed, applied) = machine.topology_numbers();
             let changes = read_after.map_or(Ok(Vec::new()), |after| page(machine, store, after))?;
-            Ok::<_, StoreError>(peer::SyncTopologyResponse { applied, trimmed, changes })
+            let is_subject_pending = subject.map_or(Ok(false), |subject| is_pending(machine, store, &subject))?;
+            Ok::<_, StoreError>(peer::SyncTopologyResponse { applied, trimmed, changes, is_subject_pending })
         });
         Ok(read.await??)
     }
@@ -141,6 +142,30 @@ impl PartitionsHandler {
     fn check_partition(&self) -> Result<(), RequestError> {
         let refusal = || ErrorReason::Unsupported.status("this operation is used only between nodes").into();
         self.namespace.partition().map(drop).ok_or_else(refusal)
+    }
+}
+
+/// Returns whether partition 0 still stores a change that a declaration of `subject` may have relied on.
+fn is_pending(machine: &Machine, store: &impl StoreRead, subject: &str) -> Result<bool, StoreError> {
+    let (trimmed, applied) = machine.topology_numbers();
+    for number in (trimmed + 1..=applied).rev() {
+        let command = machine.topology_change(store, number)?.and_then(|change| change.command);
+        if command.is_some_and(|command| subject_of(&command) == Some(subject)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the name of the object that a command creates or updates. No declaration is satisfied by a removal.
+fn subject_of(command: &Command) -> Option<&str> {
+    match command.unpinned() {
+        Command::DeclareQueue(declare) => Some(&declare.queue),
+        Command::UpdateQueue(update) => Some(&update.queue),
+        Command::DeclareExchange(declare) => Some(&declare.exchange),
+        Command::Bind(binding) => Some(&binding.exchange),
+        Command::DeclareCalendar(declare) => Some(&declare.calendar),
+        _ => None,
     }
 }
 

@@ -311,6 +311,7 @@ fn queue_of(queue: QueueView, warnings: Vec<String>, health: &Assessment, may_br
         oldest_due_at_ms: health.vitals.waiting_since_ms.map_or(0, signed),
         health: Some(health.to_api(may_browse)),
         rates: health.rates(),
+        missing_partitions: Vec::new(),
     }
 }
 

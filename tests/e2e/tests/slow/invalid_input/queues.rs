@@ -28,7 +28,7 @@ async fn names(checks: &mut Checks, client: &mut RawClient) {
         checks.refused(&format!("declare, {wrong}"), client.queues.declare_queue(request).await, code, "queue");
         let request = DeleteQueueRequest { queue: queue.clone(), ..Default::default() };
         checks.refused(&format!("delete, {wrong}"), client.queues.delete_queue(request).await, code, "queue");
-        let request = DescribeQueueRequest { queue: queue.clone(), renew: false };
+        let request = DescribeQueueRequest { queue: queue.clone(), ..Default::default() };
         checks.refused(&format!("describe, {wrong}"), client.queues.describe_queue(request).await, code, "queue");
         let request = GetQueueCountsRequest { queue };
         checks.refused(&format!("counts, {wrong}"), client.messages.get_queue_counts(request).await, code, "queue");

@@ -1,0 +1,64 @@
+//! The time zones and the test clock, which each partition has for itself.
+
+use dwell_proto::v1;
+use tonic::Status;
+
+use super::Coordinator;
+use crate::split::check_parts;
+
+/// The maximum length of a list of [`v1::MovedSchedule`]s.
+const MOVED_MAX: usize = 100;
+
+impl Coordinator {
+    /// Reports the oldest time zone database of any partition, and the schedules that its update has moved.
+    pub async fn get_time_zones(&self, request: v1::GetTimeZonesRequest) -> Result<v1::GetTimeZonesResponse, Status> {
+        let mut answers = self.call_all(request).await?;
+        answers.sort_by(|one, other| one.tzdb_version.cmp(&other.tzdb_version));
+
+        let mut answers = answers.into_iter();
+        let mut oldest = answers.next().unwrap_or_default();
+        for other in answers.take_while(|other| other.tzdb_version == oldest.tzdb_version) {
+            oldest.moved_count += other.moved_count;
+            add_moved(&mut oldest.moved, other.moved);
+        }
+        Ok(oldest)
+    }
+
+    /// Loads a time zone database into every partition.
+    pub async fn load_time_zones(
+        &self,
+        request: v1::LoadTimeZonesRequest,
+    ) -> Result<v1::LoadTimeZonesResponse, Status> {
+        let answers = self.call_each((0..self.count()).map(|partition| (partition, request.clone()))).await;
+        check_parts(&answers)?;
+
+        let mut answers = answers.into_iter().flatten();
+        let mut total = answers.next().unwrap_or_default();
+        for other in answers {
+            total.moved_count += other.moved_count;
+            add_moved(&mut total.moved, other.moved);
+        }
+        Ok(total)
+    }
+
+    /// Advances the manual clocks of all partitions to one time. They differ at first, because each starts when its
+    /// partition is created.
+    pub async fn advance_clock(&self, request: v1::AdvanceClockRequest) -> Result<v1::AdvanceClockResponse, Status> {
+        let clocks = self.call_all(v1::AdvanceClockRequest::default()).await?;
+        let latest = (0..self.count()).max_by_key(|partition| clocks[*partition].cluster_time_ms).unwrap_or(0);
+
+        // This also validates the duration before any other clock moves.
+        let target = self.call(latest, request).await?;
+        let rest = clocks.iter().enumerate().filter(|(partition, _)| *partition != latest).map(|(partition, clock)| {
+            (partition, v1::AdvanceClockRequest { duration_ms: target.cluster_time_ms - clock.cluster_time_ms })
+        });
+        self.call_each(rest).await.into_iter().try_for_each(|answer| answer.map(drop))?;
+        Ok(target)
+    }
+}
+
+fn add_moved(total: &mut Vec<v1::MovedSchedule>, other: Vec<v1::MovedSchedule>) {
+    total.extend(other);
+    total.sort_unstable_by(|one, other| one.schedule.cmp(&other.schedule));
+    total.truncate(MOVED_MAX);
+}
