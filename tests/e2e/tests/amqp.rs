@@ -15,6 +15,7 @@ mod permissions;
 mod topology;
 mod unsupported;
 mod vhosts;
+mod partitions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,17 +1,22 @@
 //! A partitioned namespace, as its clients see it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::process::Stdio;
 use std::time::Duration;
 
 use dwell_client::{
     Client, ClientOptions, ConsumeOptions, Consumer, Delivery, ExchangeSettings, Filter, NamespaceSettings, Permission,
     PublishMessage, QueueSettings, ScheduleDefinition, Selection, Target,
 };
+use dwell_local_cluster::LocalNode;
 use dwell_proto::metadata;
+use dwell_proto::v1::inventory_client::InventoryClient;
 use dwell_proto::v1::messages_client::MessagesClient;
+use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{self, ErrorReason, MutationOutcome};
-use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, until};
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, patient, until};
 use dwell_test_support::login::known;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 pub const QUEUE: &str = "orders";
 pub const PARTITIONS: u32 = 3;
@@ -31,12 +36,31 @@ pub fn keyed(id: usize) -> PublishMessage {
     PublishMessage::new(QUEUE, id.to_string()).message_id(id.to_string())
 }
 
+/// Waits until each of three nodes has one partition, and returns the nodes in the order of their partitions.
+pub async fn hosts(cluster: &TestCluster) -> Vec<&LocalNode> {
+    let admin = cluster.client();
+    let mut hosts = Vec::new();
+    until("each node has one partition", async || {
+        let partitions = admin.groups_of("shop").await.unwrap();
+        hosts = partitions.into_iter().filter(|it| it.r#move.is_none()).flat_map(|it| it.node_ids).collect();
+        BTreeSet::from_iter(&hosts).len() == 3
+    })
+    .await;
+    hosts.into_iter().map(|node_id| cluster.node(node_id).unwrap()).collect()
+}
+
 pub fn partition_of(delivery: &Delivery) -> u64 {
     delivery.handle.sequence % u64::from(PARTITIONS)
 }
 
 pub async fn next(consumer: &mut Consumer) -> Delivery {
     tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap().unwrap().unwrap()
+}
+
+fn in_shop<M>(message: M) -> tonic::Request<M> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert(metadata::NAMESPACE, "shop".parse().unwrap());
+    request
 }
 
 async fn start() -> (TestCluster, Client) {
@@ -129,6 +153,75 @@ async fn schedules_live_in_the_partition_of_their_name() {
 }
 
 #[tokio::test]
+async fn consumers_samples_and_finished_jobs_cover_every_partition() {
+    let (cluster, shop) = start().await;
+    shop.publish((0..20).map(keyed).collect()).await.unwrap();
+    let mut consumer = shop.consume(QUEUE, ConsumeOptions::default().credit(20)).await.unwrap();
+    let mut deliveries = Vec::new();
+    for _ in 0..20 {
+        deliveries.push(next(&mut consumer).await);
+    }
+    assert_eq!(shop.list_consumers(QUEUE).await.unwrap().iter().map(|it| it.leases).collect::<Vec<_>>(), [20]);
+    assert_eq!(shop.queue_samples(QUEUE).await.unwrap().last().unwrap().leased, 20);
+
+    for delivery in deliveries {
+        delivery.ack().await.unwrap();
+    }
+    let mut raw = InventoryClient::connect(format!("http://{}", cluster.client_addresses()[0])).await.unwrap();
+    let mut jobs = Vec::new();
+    let mut next_token = Some(String::new());
+    while let Some(page_token) = next_token {
+        let request = v1::ListFinishedJobsRequest { queue: QUEUE.into(), page_size: 3, page_token, outcomes: vec![] };
+        let page = raw.list_finished_jobs(in_shop(request)).await.unwrap().into_inner();
+        assert!(page.jobs.len() <= 3);
+        jobs.extend(page.jobs.into_iter().map(|job| (job.ending.unwrap().at_ms, job.message_id)));
+        next_token = Some(page.next_page_token).filter(|token| !token.is_empty());
+    }
+    assert!(jobs.is_sorted_by(|newer, older| newer.0 >= older.0), "{jobs:?}");
+    assert_eq!([jobs.len(), BTreeSet::from_iter(jobs.iter().map(|job| &job.1)).len()], [20, 20]);
+}
+
+#[tokio::test]
+async fn the_clocks_advance_together_and_a_queue_that_is_late_in_one_partition_is_listed_first() {
+    let mut command = tokio::process::Command::new(binary().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    command.arg("test-server").env("TMPDIR", directory.path()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut server = command.spawn().unwrap();
+    let mut lines = BufReader::new(server.stdout.take().unwrap()).lines();
+    let address = loop {
+        if let Some((_, address)) = lines.next_line().await.unwrap().unwrap().split_once("DWELL_SERVER=") {
+            break address.to_owned();
+        }
+    };
+    let shop = shop(&Client::connect_with([address.clone()], patient()).unwrap(), NamespaceSettings::default()).await;
+    for queue in ["a", "b"] {
+        shop.declare_queue(queue, QueueSettings::default()).await.unwrap();
+    }
+
+    let now = shop.advance_clock(Duration::ZERO).await.unwrap();
+    let timer = |id: usize| PublishMessage::new("b", "").message_id(id.to_string()).due_at(now + 2 * HOUR);
+    shop.publish((0..20).map(timer).collect()).await.unwrap();
+    let in_last = (0..).find(|id: &usize| dwell_partitions::partition_of_key(&id.to_string(), 3) == 2).unwrap();
+    shop.publish_one(keyed(in_last)).await.unwrap();
+    shop.advance_clock(2 * HOUR - Duration::from_millis(1)).await.unwrap();
+    assert_eq!(shop.queue_counts("b").await.unwrap().scheduled, 20);
+
+    let mut raw = QueuesClient::connect(format!("http://{address}")).await.unwrap();
+    let mut names = Vec::new();
+    let mut next_token = Some(String::new());
+    while let Some(page_token) = next_token {
+        let request = v1::ListQueuesRequest { page_size: 1, page_token, unhealthy_first: true, ..Default::default() };
+        let page = raw.list_queues(in_shop(request)).await.unwrap().into_inner();
+        names.extend(page.queues.into_iter().map(|queue| queue.name));
+        next_token = Some(page.next_page_token).filter(|token| !token.is_empty());
+    }
+    assert_eq!(names, [QUEUE, "a", "b"]);
+
+    shop.advance_clock(Duration::from_millis(1)).await.unwrap();
+    assert_eq!(shop.queue_counts("b").await.unwrap().ready, 20);
+}
+
+#[tokio::test]
 async fn a_refused_part_does_not_stop_its_producer() {
     let (cluster, shop) = start().await;
     shop.declare_exchange("inner", ExchangeSettings::fanout().internal(true)).await.unwrap();
@@ -144,11 +237,8 @@ async fn a_refused_part_does_not_stop_its_producer() {
         };
         let producer =
             v1::ProducerSequence { producer_id: "p".into(), sequence, close_on_error: true, ..Default::default() };
-        let mut request = tonic::Request::new(v1::PublishRequest {
-            messages: (0..10).map(message).collect(),
-            producer: Some(producer),
-        });
-        request.metadata_mut().insert(metadata::NAMESPACE, "shop".parse().unwrap());
+        let request =
+            in_shop(v1::PublishRequest { messages: (0..10).map(message).collect(), producer: Some(producer) });
 
         let results = raw.publish(request).await.unwrap().into_inner().results;
         assert_eq!(results[0].outcome() == v1::PublishOutcome::Stored, sequence == 2);
@@ -156,15 +246,17 @@ async fn a_refused_part_does_not_stop_its_producer() {
 }
 
 #[tokio::test]
-async fn the_command_line_recalls_and_backs_up() {
+async fn the_command_line_recalls_scrubs_and_backs_up() {
     let (cluster, shop) = start().await;
     shop.publish((0..10).map(keyed).collect()).await.unwrap();
     let directory = tempfile::tempdir().unwrap();
     let repository = directory.path().to_str().unwrap();
 
-    for arguments in
-        [&["--namespace", "shop", "recall", QUEUE, "--message-id", "3"][..], &["backup", "create", "--to", repository]]
-    {
+    for arguments in [
+        &["--namespace", "shop", "recall", QUEUE, "--message-id", "3"][..],
+        &["--namespace", "shop", "cluster", "scrub"],
+        &["backup", "create", "--to", repository],
+    ] {
         let mut command = tokio::process::Command::new(binary().unwrap());
         let output = command.args(["--server", &cluster.client_addresses()[0]]).args(arguments).output().await.unwrap();
         assert!(output.status.success(), "{output:?}");
@@ -227,6 +319,10 @@ async fn permissions_and_deletion_apply_to_the_whole_namespace() {
     assert_eq!(shop.queue_counts(QUEUE).await.unwrap().ready, 10);
     until("the totals are reported", async || admin.describe_namespace("shop").await.unwrap().messages == 10).await;
 
+    let names = |listed: Vec<v1::Namespace>| listed.into_iter().map(|it| it.name).collect::<Vec<_>>();
+    assert_eq!(names(admin.list_namespaces().await.unwrap()), ["default", "shop"]);
+    assert_eq!(names(admin.list_groups().await.unwrap()), ["default", "shop#0", "shop#1", "shop#2"]);
+
     assert!(admin.delete_namespace("shop").await.unwrap());
-    assert_eq!(admin.list_namespaces().await.unwrap().len(), 1);
+    assert_eq!(admin.list_groups().await.unwrap().len(), 1);
 }

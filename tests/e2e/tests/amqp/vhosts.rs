@@ -13,9 +13,9 @@ use super::jobs::job;
 use super::mutations::{RECALL, id};
 use super::{consume, declare, publish, publish_to, ready, take};
 
-const GUEST: &str = "guest:guest";
+pub const GUEST: &str = "guest:guest";
 
-async fn open(node: &LocalNode, user: &str, vhost: &str) -> lapin::Result<(Connection, Channel)> {
+pub async fn open(node: &LocalNode, user: &str, vhost: &str) -> lapin::Result<(Connection, Channel)> {
     let uri = format!("amqp://{user}@{}/{vhost}", node.amqp_address());
     let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
     let channel = connection.create_channel().await?;

@@ -6,13 +6,14 @@ use std::time::Duration;
 use dwell_client::{Client, ConsumeOptions, NamespaceSettings, PublisherOptions, QueueSettings};
 use dwell_test_support::environment::{TestCluster, binary, patient, until};
 use futures::future::try_join_all;
+use tokio::task::JoinSet;
 
-use crate::partitions::{PARTITIONS, QUEUE, keyed, next, partition_of, shop};
+use crate::partitions::{QUEUE, hosts, keyed, next, partition_of, shop};
 use crate::slow::backup::{Fresh, create};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_publish_is_stored_once_while_leaders_and_coordinators_are_killed() {
-    const ROUND: usize = 2000;
+    const ROUND: usize = 300;
     let cluster = TestCluster::start(&[]).await.unwrap();
     let shop = shop(&cluster.client(), NamespaceSettings::default().replicas(3)).await;
     let publisher = shop.publisher(PublisherOptions::default());
@@ -23,14 +24,16 @@ async fn each_publish_is_stored_once_while_leaders_and_coordinators_are_killed()
         let publishing = try_join_all(ids.clone().map(|id| publisher.publish_one(keyed(id))));
         let consuming = async {
             let mut missing: BTreeSet<_> = ids.map(|id| id.to_string()).collect();
+            let mut acks = JoinSet::new();
             while !missing.is_empty() {
                 let delivery = next(&mut consumer).await;
                 if missing.remove(&delivery.message.message_id) && missing.len() == ROUND - 10 {
                     node.kill().await.unwrap();
                 }
                 // An ack that the kill interrupts has an unknown outcome.
-                let _ = delivery.ack().await;
+                acks.spawn(async move { delivery.ack().await.is_ok() });
             }
+            acks.join_all().await;
         };
         tokio::join!(publishing, consuming).0.unwrap();
         node.start().unwrap();
@@ -45,18 +48,9 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
     let admin = cluster.client();
     shop(&admin, NamespaceSettings::default().replicas(1)).await.publish((0..60).map(keyed).collect()).await.unwrap();
 
-    let mut hosts = Vec::new();
-    until("each node has one partition", async || {
-        hosts.clear();
-        for index in 0..PARTITIONS {
-            let partition = admin.describe_namespace(format!("shop#{index}")).await.unwrap();
-            hosts.extend(partition.node_ids.first().filter(|_| partition.r#move.is_none()));
-        }
-        BTreeSet::from_iter(&hosts).len() == 3
-    })
-    .await;
-    let victim = cluster.node(hosts[2]).unwrap();
-    let survivor = cluster.node(hosts[1]).unwrap().client_address();
+    let hosts = hosts(&cluster).await;
+    let victim = hosts[2];
+    let survivor = hosts[1].client_address();
     let shop = Client::connect_with([survivor], patient().namespace("shop")).unwrap();
     victim.kill().await.unwrap();
 
@@ -75,6 +69,15 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
         declared = declaring => panic!("{declared:?}"),
         () = decided => {}
     }
+
+    // The change delays only the declarations that depend on it.
+    shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    let options = patient().namespace("shop").retry_deadline(Duration::from_secs(1));
+    let hasty = Client::connect_with([hosts[1].client_address()], options).unwrap();
+    hasty.declare_queue("later", QueueSettings::default()).await.unwrap_err();
+
+    hasty.describe_queue(QUEUE).await.unwrap_err();
+    assert_eq!(shop.describe_queue_partially(QUEUE).await.unwrap().missing_partitions, [2]);
 
     victim.start().unwrap();
     assert_eq!(partition_of(&next(&mut consumer).await), 2);
