@@ -153,6 +153,19 @@ fn a_replay_reuses_no_queue_id_and_skips_no_refused_change() {
 }
 
 #[test]
+fn a_redeclaration_that_restores_a_holding_queue_is_relayed() {
+    let mut node = Node::new(Some(0), START_MS);
+    let exchange = DeclareExchange { exchange: "later".into(), routes_when_due: true, ..Default::default() };
+    node.run(Command::DeclareExchange(exchange.clone()));
+    node.run(Command::DeleteQueue(DeleteQueue { queue: holding_queue("later"), ..Default::default() }));
+
+    for _ in 0..2 {
+        assert_eq!(node.run(Command::DeclareExchange(exchange.clone())), Reply::ExchangeDeclared { created: false });
+        assert_eq!(node.machine.topology_numbers().1, 3);
+    }
+}
+
+#[test]
 fn no_calendar_change_depends_on_the_schedules_of_one_partition() {
     let mut node = Node::new(Some(0), START_MS);
     let declare = |time_zone: &str, version| {

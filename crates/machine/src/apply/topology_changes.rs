@@ -25,7 +25,9 @@ pub fn decide<'a, S: Store>(
     let change = TopologyChange { number, last_queue: meta.last_queue, command: Some(command.clone()) };
 
     let reply = handle(step, command)?;
-    if !is_without_effect(&reply) {
+    // Redeclaring a delayed exchange creates its holding queue again, which the reply does not show.
+    let has_created_queue = step.meta.row().last_queue != change.last_queue;
+    if has_created_queue || !is_without_effect(&reply) {
         step.store.put_record(Table::TopologyChanges, &key::id(number), &change);
         step.meta.set_topology_applied(number);
     }
