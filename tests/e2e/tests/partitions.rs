@@ -285,8 +285,9 @@ async fn what_cannot_be_exact_is_refused() {
         shop.declare_queue("limited", QueueSettings::default().concurrency_max(1)).await.map(drop),
         shop.delete_queue(QUEUE, true, false).await.map(drop),
         shop.consume(QUEUE, ConsumeOptions::default().priority(1)).await.map(drop),
+        shop.load_time_zones("own", Vec::new()).await.map(drop),
     ];
-    assert_eq!(errors.map(|result| result.unwrap_err().reason()), [Some(ErrorReason::NotPartitionable); 3]);
+    assert_eq!(errors.map(|result| result.unwrap_err().reason()), [Some(ErrorReason::NotPartitionable); 4]);
 
     let direct = cluster.client().with_namespace("shop#1").publish_one(keyed(1)).await.unwrap_err();
     assert!(direct.is_namespace_not_found(), "{direct}");

@@ -22,8 +22,8 @@ fn for_category(error: &Error) -> Option<&'static str> {
              --bytes-max and --overflow)."
         }
         Error::Unavailable { cause, .. } if cause.reason() == Reason::NoLeader && cause.get("namespace").is_some() => {
-            "A majority of the namespace's nodes must be reachable. Find them with `dwell namespace list`, and check \
-             their state with `dwell cluster moves`."
+            "A majority of the namespace's nodes must be reachable. Find them with `dwell namespace describe NAME`, \
+             and check their state with `dwell cluster moves`."
         }
         Error::Unavailable { .. } => {
             "Check that a node is running and that --server (or DWELL_SERVER) points to its client port, 7600 by \

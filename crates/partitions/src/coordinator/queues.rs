@@ -51,6 +51,11 @@ impl Coordinator {
             }
         }
 
+        // Partition 0 has every queue that another has.
+        if missing.iter().any(|partition| *partition != 0) {
+            self.await_declaration(request.queue).await?;
+        }
+
         // Every partition has the same share of the limits.
         let settings = queues.first().and_then(|queue| queue.settings.clone());
         queues.resize(self.count(), v1::Queue { settings, ..v1::Queue::default() });

@@ -4,7 +4,6 @@ use dwell_proto::v1;
 use tonic::Status;
 
 use super::Coordinator;
-use crate::split::check_parts;
 
 /// The maximum length of a list of [`v1::MovedSchedule`]s.
 const MOVED_MAX: usize = 100;
@@ -19,26 +18,12 @@ impl Coordinator {
         let mut oldest = answers.next().unwrap_or_default();
         for other in answers.take_while(|other| other.tzdb_version == oldest.tzdb_version) {
             oldest.moved_count += other.moved_count;
-            add_moved(&mut oldest.moved, other.moved);
+            oldest.moved.extend(other.moved);
         }
+
+        oldest.moved.sort_unstable_by(|one, other| one.schedule.cmp(&other.schedule));
+        oldest.moved.truncate(MOVED_MAX);
         Ok(oldest)
-    }
-
-    /// Loads a time zone database into every partition.
-    pub async fn load_time_zones(
-        &self,
-        request: v1::LoadTimeZonesRequest,
-    ) -> Result<v1::LoadTimeZonesResponse, Status> {
-        let answers = self.call_each((0..self.count()).map(|partition| (partition, request.clone()))).await;
-        check_parts(&answers)?;
-
-        let mut answers = answers.into_iter().flatten();
-        let mut total = answers.next().unwrap_or_default();
-        for other in answers {
-            total.moved_count += other.moved_count;
-            add_moved(&mut total.moved, other.moved);
-        }
-        Ok(total)
     }
 
     /// Advances the manual clocks of all partitions to one time. They differ at first, because each starts when its
@@ -55,10 +40,4 @@ impl Coordinator {
         self.call_each(rest).await.into_iter().try_for_each(|answer| answer.map(drop))?;
         Ok(target)
     }
-}
-
-fn add_moved(total: &mut Vec<v1::MovedSchedule>, other: Vec<v1::MovedSchedule>) {
-    total.extend(other);
-    total.sort_unstable_by(|one, other| one.schedule.cmp(&other.schedule));
-    total.truncate(MOVED_MAX);
 }

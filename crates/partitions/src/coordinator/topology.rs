@@ -43,6 +43,9 @@ impl Declaration for v1::DeclareCalendarRequest {
 impl Coordinator {
     /// Lets partition 0 decide a change, and returns when all partitions have applied it.
     pub async fn change_topology<O: Operation>(&self, request: O) -> Result<O::Response, Status> {
+        // While a partition is unavailable, each retry of a call would otherwise add to the changes that wait for it.
+        self.relay_topology().await.map_err(|status| incomplete(&status))?;
+
         let response = self.first(request).await?;
         self.relay_topology().await.map_err(|status| incomplete(&status))?;
         Ok(response)
@@ -51,11 +54,18 @@ impl Coordinator {
     /// Like [`Self::change_topology`], but does not wait for changes to other objects. Otherwise, one change that cannot
     /// reach a partition would keep all applications from starting.
     pub async fn declare<D: Declaration>(&self, request: D) -> Result<D::Response, Status> {
-        let query = SyncTopologyRequest { subject: Some(request.subject().to_owned()), ..Default::default() };
+        let subject = request.subject().to_owned();
         let response = self.first(request).await?;
+        self.await_declaration(subject).await?;
+        Ok(response)
+    }
 
-        if self.first(query).await.map_err(|status| incomplete(&status))?.is_subject_pending {
-            self.relay_topology().await.map_err(|status| incomplete(&status))?;
+    /// Lists the exchanges of partition 0. A lookup of one exchange also waits until every partition has it.
+    pub async fn list_exchanges(&self, request: v1::ListExchangesRequest) -> Result<v1::ListExchangesResponse, Status> {
+        let subject = request.exact.then(|| request.prefix.clone());
+        let response = self.first(request).await?;
+        if let Some(subject) = subject {
+            self.await_declaration(subject).await?;
         }
         Ok(response)
     }
@@ -151,6 +161,17 @@ impl Coordinator {
         let relays = (1..self.count()).map(|partition| self.relay_to(partition, applied));
         join_all(relays).await.into_iter().try_for_each(|relayed| relayed)?;
         self.first(SyncTopologyRequest { trim_through: applied, ..SyncTopologyRequest::default() }).await.map(drop)
+    }
+
+    /// Returns when every partition has the declarations of `subject` that partition 0 has so far.
+    ///
+    /// A client that learns that a queue or exchange exists goes on to publish, and a partition that lacks it would find
+    /// no route for the messages.
+    pub(super) async fn await_declaration(&self, subject: String) -> Result<(), Status> {
+        let query = SyncTopologyRequest { subject: Some(subject), ..SyncTopologyRequest::default() };
+        let relayed =
+            async { if self.first(query).await?.is_subject_pending { self.relay_topology().await } else { Ok(()) } };
+        relayed.await.map_err(|status| incomplete(&status))
     }
 
     async fn relay_to(&self, partition: usize, through: u64) -> Result<(), Status> {

@@ -157,7 +157,7 @@ operations! {
             vec![if is_standard_declaration(request) { Admitted } else { Configure(&request.exchange) }]
         };
         DeleteExchangeRequest => exchanges.delete_exchange, Change, delete_exchange, |it| vec![Configure(&it.exchange)];
-        ListExchangesRequest => exchanges.list_exchanges, Status, first,
+        ListExchangesRequest => exchanges.list_exchanges, Status, list_exchanges,
             |it| vec![if it.exact { List(&it.prefix) } else { Admitted }];
         BindRequest => exchanges.bind, Change, declare, |it| binding(it.binding.as_ref());
         UnbindRequest => exchanges.unbind, Change, change_topology, |it| binding(it.binding.as_ref());
@@ -248,7 +248,7 @@ operations! {
         SyncTopologyRequest => partitions.sync_topology, Status, refuse, |_| vec![User];
         GetWorkloadRequest => partitions.get_workload, Status, refuse, |it| vec![viewed(&it.queue)];
         AwaitReadyRequest => partitions.await_ready, Status, refuse, |it| vec![Read(&it.queue)];
-        LoadTimeZonesRequest => zones.load_time_zones, Change, load_time_zones, |_| vec![Administrator];
+        LoadTimeZonesRequest => zones.load_time_zones, Change, refuse, |_| vec![Administrator];
     }
     Profile::new(Scope::System, Size::Small) => {
         AddMemberRequest => membership.add_member, Change, first, |_| vec![Membership];

@@ -74,10 +74,17 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
     shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let options = patient().namespace("shop").retry_deadline(Duration::from_secs(1));
     let hasty = Client::connect_with([hosts[1].client_address()], options).unwrap();
-    hasty.declare_queue("later", QueueSettings::default()).await.unwrap_err();
+    let (declared, described, updated) = tokio::join!(
+        hasty.declare_queue("later", QueueSettings::default()),
+        hasty.describe_queue_partially("later"),
+        hasty.update_queue(QUEUE, QueueSettings::default().messages_max(1000)),
+    );
+    assert!(declared.is_err() && described.is_err() && updated.is_err());
 
     hasty.describe_queue(QUEUE).await.unwrap_err();
-    assert_eq!(shop.describe_queue_partially(QUEUE).await.unwrap().missing_partitions, [2]);
+    let partial = shop.describe_queue_partially(QUEUE).await.unwrap();
+    assert_eq!(partial.missing_partitions, [2]);
+    assert_eq!(partial.settings.unwrap().messages_max, 0, "the update must not join the changes that wait");
 
     victim.start().unwrap();
     assert_eq!(partition_of(&next(&mut consumer).await), 2);

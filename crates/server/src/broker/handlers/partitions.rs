@@ -145,7 +145,7 @@ impl PartitionsHandler {
     }
 }
 
-/// Returns whether partition 0 still stores a change that a declaration of `subject` may have relied on.
+/// Returns whether partition 0 still stores a declaration of `subject`.
 fn is_pending(machine: &Machine, store: &impl StoreRead, subject: &str) -> Result<bool, StoreError> {
     let (trimmed, applied) = machine.topology_numbers();
     for number in (trimmed + 1..=applied).rev() {
@@ -157,11 +157,10 @@ fn is_pending(machine: &Machine, store: &impl StoreRead, subject: &str) -> Resul
     Ok(false)
 }
 
-/// Returns the name of the object that a command creates or updates. No declaration is satisfied by a removal.
+/// Returns the name of the object that a command declares. Only such a change makes a later declaration redundant.
 fn subject_of(command: &Command) -> Option<&str> {
     match command.unpinned() {
         Command::DeclareQueue(declare) => Some(&declare.queue),
-        Command::UpdateQueue(update) => Some(&update.queue),
         Command::DeclareExchange(declare) => Some(&declare.exchange),
         Command::Bind(binding) => Some(&binding.exchange),
         Command::DeclareCalendar(declare) => Some(&declare.calendar),
