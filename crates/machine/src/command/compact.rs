@@ -240,6 +240,7 @@ impl PublishMessage {
 }
 
 /// Returns `true` if two values are equal. Empty values take a fast path, because most message fields are empty.
+#[inline]
 fn is_same<T: AsRef<[u8]>>(one: &T, other: &T) -> bool {
     let one = one.as_ref();
     let other = other.as_ref();
