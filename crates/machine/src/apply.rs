@@ -79,7 +79,9 @@ fn handle_logged(step: &mut Step<'_, impl Store>, system: &mut System<'_>, comma
         Some(partition) if command.changes_topology() && partition.index == 0 => {
             topology_changes::decide(step, command, |step, command| handle(step, system, command))
         }
-        Some(_) if command.changes_topology() => Err(Refusal::NothingToDo.into()),
+        Some(_) if command.changes_topology() && !topology_changes::is_redeclaration(step, &command) => {
+            Err(Refusal::NothingToDo.into())
+        }
         _ => handle(step, system, command),
     }
 }
@@ -117,7 +119,7 @@ fn handle(step: &mut Step<'_, impl Store>, system: &mut System<'_>, command: Com
         Command::ReplayTopologyChange(change) => {
             topology_changes::replay(step, *change, |step, command| handle(step, system, command))
         }
-        Command::TrimTopologyChanges(command) => Ok(topology_changes::trim(step, command)),
+        Command::ConfirmTopologyChanges(command) => Ok(topology_changes::confirm(step, command)),
         Command::Receive(command) => receive::receive(step, &command),
         Command::Ack(command) => settle::ack(step, &command),
         Command::Nack(command) => settle::nack(step, &command),

@@ -298,7 +298,7 @@ pub const HOLDERS_MAX: usize = 1000;
 pub const NAMESPACES_MAX: usize = 1000;
 /// The maximum number of partitions in a namespace. Each counts toward [`NAMESPACES_MAX`].
 pub const PARTITIONS_MAX: usize = 64;
-/// The maximum number of topology changes that wait for an unavailable partition.
+/// The maximum number of topology changes that wait for an unavailable partition, and the number that each partition keeps.
 pub const TOPOLOGY_CHANGES_MAX: u64 = 1000;
 /// The maximum number of messages that one [`crate::Take`] leases.
 pub const TAKE_MAX: u32 = 1000;

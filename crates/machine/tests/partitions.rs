@@ -120,8 +120,53 @@ fn topology_changes_apply_once_in_order_and_give_a_queue_one_id() {
     assert_eq!(other.machine.readiness(QUEUE).unwrap(), first.machine.readiness(QUEUE).unwrap());
     assert!(matches!(other.run(declare("direct")), Reply::Refused(_)));
 
-    first.run(Command::TrimTopologyChanges(TrimTopologyChanges { through: 2 }));
-    assert_eq!([1, 2, 3].map(|number| first.change(number).is_some()), [false, false, true]);
+    first.run(Command::ConfirmTopologyChanges(ConfirmTopologyChanges { through: 2 }));
+    assert_eq!(first.machine.topology_numbers(), (2, 3));
+
+    for number in 3..=limits::TOPOLOGY_CHANGES_MAX {
+        first.run(declare(&number.to_string()));
+    }
+    assert_eq!([1, 2].map(|number| first.change(number).is_some()), [false, true]);
+}
+
+#[test]
+fn a_restored_first_partition_catches_up_with_another() {
+    let mut first = Node::new(Some(0), START_MS);
+    let mut other = Node::new(Some(1), START_MS);
+    first.run(declare(QUEUE));
+    other.run(first.change(1).unwrap());
+
+    let mut restored = Node::new(Some(0), START_MS + 5000);
+    restored.run(other.change(1).unwrap());
+    restored.run(declare("later"));
+    other.run(restored.change(2).unwrap());
+    for queue in [QUEUE, "later"] {
+        assert_eq!(restored.machine.readiness(queue).unwrap(), other.machine.readiness(queue).unwrap());
+    }
+    assert!(restored.machine.readiness("later").unwrap().0 > (START_MS + 5000) * 1000, "a lost ID was used again");
+}
+
+#[test]
+fn any_partition_answers_a_redeclaration_that_changes_nothing() {
+    let first = Node::with_queue(QueueSettings::default());
+    let mut other = Node::new(Some(1), START_MS);
+    other.run(first.change(1).unwrap());
+    assert_eq!(other.run(declare(QUEUE)), Reply::QueueDeclared { created: false });
+
+    let newer = Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), version: 1, ..Default::default() });
+    assert!(matches!(other.run(newer), Reply::Refused(_)));
+}
+
+#[test]
+fn a_replay_is_not_held_to_the_quotas_of_its_partition() {
+    let mut node = Node::new(Some(1), START_MS);
+    let count = limits::EXCHANGES_MAX as u64 / 2 + 1;
+    for number in 1..=count {
+        let exchange = DeclareExchange { exchange: number.to_string(), owner: "ada".into(), ..Default::default() };
+        let command = Some(Command::DeclareExchange(exchange));
+        node.run(Command::ReplayTopologyChange(Box::new(TopologyChange { number, last_queue: 0, command })));
+    }
+    assert_eq!(node.machine.topology_numbers().1, count);
 }
 
 #[test]

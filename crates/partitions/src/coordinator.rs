@@ -1,6 +1,9 @@
 //! The partitions of a namespace, as one caller reaches them.
 
+mod lanes;
+mod producers;
 mod publish;
+mod publish_stream;
 mod mutate;
 mod bulk;
 mod settle;
@@ -26,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use crate::error::refusal;
+use crate::link::Link;
 
 /// Authorizes and validates a publish without executing it.
 pub type PublishCheck = Arc<dyn Fn(&PublishRequest) -> Result<(), Status> + Send + Sync>;
@@ -36,6 +40,7 @@ pub struct Coordinator {
     partitions: Arc<[Arc<dyn Broker>]>,
     check_publish: PublishCheck,
     stopping: CancellationToken,
+    link: Option<Link>,
 }
 
 impl Coordinator {
@@ -47,7 +52,12 @@ impl Coordinator {
         stopping: CancellationToken,
     ) -> Coordinator {
         debug_assert!(partitions.len() > 1);
-        Coordinator { partitions: partitions.into(), check_publish, stopping }
+        Coordinator { partitions: partitions.into(), check_publish, stopping, link: None }
+    }
+
+    /// Sets the link over which deliveries reach the client. Without one, they count as delivered at once.
+    pub fn with_link(self, link: Option<Link>) -> Coordinator {
+        Coordinator { link, ..self }
     }
 
     /// Executes the operation in partition 0, which decides the topology and has the records that are kept once.
@@ -55,7 +65,7 @@ impl Coordinator {
         self.call(0, request).await
     }
 
-    /// Refuses an operation that has no rule for partitions yet.
+    /// Refuses an operation that concerns a single Raft group, or that cannot be exact.
     pub async fn refuse<O: Operation>(&self, _: O) -> Result<O::Response, Status> {
         let method = O::PATH.rsplit('/').next().unwrap_or_default();
         Err(refusal(format_args!("the operation `{method}`"), "use a namespace without partitions"))

@@ -31,6 +31,11 @@ pub fn is_stored(status: &Status) -> bool {
     Failure::from(status).get(SEQUENCE_USED).is_some()
 }
 
+/// Marks a refusal as one that [is stored](is_stored).
+pub fn as_stored(status: &Status) -> Status {
+    Failure::from(status).with(SEQUENCE_USED, "true").into()
+}
+
 /// Returns whether the call may have taken effect despite this error.
 pub fn is_uncertain(status: &Status) -> bool {
     matches!(

@@ -6,6 +6,9 @@ use dwell_proto::v1::{ErrorReason, ProducerSequence, PublishMessage};
 use tonic::Status;
 use twox_hash::XxHash3_64;
 
+/// The text between the name of a pinned producer and the index of its partition.
+const PIN: &str = "@partition-";
+
 /// Returns the text in the first `{...}` unless that is empty, or else all of `text`, as in Redis Cluster.
 pub fn key_of(text: &str) -> &str {
     let tag = text.split_once('{').and_then(|(_, rest)| rest.split_once('}'));
@@ -22,11 +25,28 @@ pub fn partition_of_sequence(sequence: u64, count: usize) -> usize {
     (sequence % count as u64) as usize
 }
 
+/// Returns the partition of a message, unless it has no key.
+pub fn partition_of_message(message: &PublishMessage, count: usize) -> Option<usize> {
+    names_of(message, "").next().map(|(_, text)| partition_of_key(text, count))
+}
+
+/// Returns the ID of a producer that sends only to one partition, which a durable producer must do.
+pub fn pinned_producer_id(name: &str, partition: usize) -> String {
+    format!("{name}{PIN}{partition}")
+}
+
+/// Returns the partition that a producer is pinned to, if any.
+pub fn partition_of_producer(producer_id: &str, count: usize) -> Option<usize> {
+    producer_id.rsplit_once(PIN)?.1.parse().ok().filter(|partition| *partition < count)
+}
+
 /// Returns the partition for the messages of a request that have no key. A retry gets the same one.
 pub fn partition_of_request(producer: Option<&ProducerSequence>, count: usize) -> usize {
     let Some(producer) = producer else { return rand::random_range(0..count) };
-    let first = partition_of_key(&producer.producer_id, count);
-    (first + partition_of_sequence(producer.sequence, count)) % count
+    partition_of_producer(&producer.producer_id, count).unwrap_or_else(|| {
+        let first = partition_of_key(&producer.producer_id, count);
+        (first + partition_of_sequence(producer.sequence, count)) % count
+    })
 }
 
 /// Returns the text that determines a message's partition, if there is one. `schedule` is the name of the schedule that
@@ -36,15 +56,7 @@ pub fn partition_of_request(producer: Option<&ProducerSequence>, count: usize) -
 ///
 /// Fails if two of the names have different keys, because an operation by one of them would miss the message.
 pub fn keyed_by<'a>(message: &'a PublishMessage, schedule: &'a str) -> Result<Option<&'a str>, Status> {
-    let message_id = message.message.as_ref().map_or("", |content| &content.message_id);
-    let names = [
-        ("schedule", schedule),
-        ("group", &message.group),
-        ("message_id", message_id),
-        ("dedupe_id", &message.dedupe_id),
-    ];
-
-    let mut names = names.into_iter().filter(|(_, text)| !text.is_empty());
+    let mut names = names_of(message, schedule);
     let Some((field, text)) = names.next() else { return Ok(None) };
     let key = key_of(text);
     match names.find(|(_, other)| key_of(other) != key) {
@@ -54,6 +66,18 @@ pub fn keyed_by<'a>(message: &'a PublishMessage, schedule: &'a str) -> Result<Op
              `{{{key:.100}}}{other:.100}`"
         ))),
     }
+}
+
+/// Returns the names that are set, each after its field.
+fn names_of<'a>(message: &'a PublishMessage, schedule: &'a str) -> impl Iterator<Item = (&'static str, &'a str)> {
+    let message_id = message.message.as_ref().map_or("", |content| &content.message_id);
+    let names = [
+        ("schedule", schedule),
+        ("group", &message.group),
+        ("message_id", message_id),
+        ("dedupe_id", &message.dedupe_id),
+    ];
+    names.into_iter().filter(|(_, text)| !text.is_empty())
 }
 
 #[cfg(test)]

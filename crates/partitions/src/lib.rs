@@ -11,7 +11,9 @@ mod error;
 mod key;
 mod sum;
 mod split;
+mod link;
 mod coordinator;
 
 pub use self::coordinator::{Coordinator, PublishCheck};
-pub use self::key::partition_of_key;
+pub use self::key::{partition_of_key, partition_of_message, pinned_producer_id};
+pub use self::link::Link;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::delivery::guarded;
@@ -33,6 +34,7 @@ pub struct Progress {
     taken: AtomicU64,
     /// The bytes that the front end has written or discarded.
     written: AtomicU64,
+    on_written: Notify,
 }
 
 /// A guard that counts a piece as written when the front end drops it.
@@ -41,6 +43,7 @@ struct Piece(Arc<Progress>, u64);
 impl Drop for Piece {
     fn drop(&mut self) {
         self.0.written.fetch_add(self.1, Ordering::Relaxed);
+        self.0.on_written.notify_one();
     }
 }
 
@@ -48,6 +51,11 @@ impl Progress {
     /// Records that `bytes` more wait for the front end.
     pub fn queue(&self, bytes: usize) {
         self.queued.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Waits until a piece has been written since the previous call. Cancel safe.
+    pub async fn written(&self) {
+        self.on_written.notified().await;
     }
 
     /// Removes the next piece from `data`, for the front end to write.
@@ -105,7 +113,8 @@ impl<T> Transit<T> {
         self.forget_written();
     }
 
-    fn forget_written(&mut self) {
+    /// Drops the deliveries that have been written.
+    pub fn forget_written(&mut self) {
         let written = self.progress.written.load(Ordering::Relaxed);
         let pieces = written / PIECE_BYTES as u64;
         if pieces > self.pieces {

@@ -1,4 +1,5 @@
-//! Completes the topology changes whose coordinator has died, or could not reach a partition.
+//! Completes the topology changes whose coordinator has died or could not reach a partition, and those that a restore
+//! has left in only some partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +47,11 @@ pub async fn run(replicas: Replicas, router: Arc<Router>) {
 }
 
 async fn is_behind(Resources { group, .. }: &Resources) -> bool {
-    group.read(Consistency::Stale, Machine::topology_numbers).await.is_ok_and(|(trimmed, applied)| trimmed < applied)
+    let is_behind = |machine: &Machine| {
+        let (confirmed, applied) = machine.topology_numbers();
+        confirmed < applied || machine.is_paused()
+    };
+    group.read(Consistency::Stale, is_behind).await.unwrap_or(false)
 }
 
 async fn relay(router: &Arc<Router>, namespace: Namespace) {

@@ -661,6 +661,9 @@ func (x *ConflictResult) GetCapped() bool {
 type ProducerSequence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A unique ID chosen by the producer, such as a UUID. Must be 1 to 255 bytes.
+	//
+	// In a partitioned namespace, an ID that ends in `@partition-N` pins the producer to partition `N`. Its requests must
+	// have only keys of that partition. A durable producer must be pinned.
 	ProducerId string `protobuf:"bytes,1,opt,name=producer_id,json=producerId,proto3" json:"producer_id,omitempty"`
 	// The sequence number, which starts at 1 and increases by 1 with each new request.
 	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -1230,6 +1233,7 @@ type ConsumeRequest struct {
 	//	*ConsumeRequest_Detach
 	//	*ConsumeRequest_Demand
 	//	*ConsumeRequest_Take
+	//	*ConsumeRequest_Unsent
 	Request isConsumeRequest_Request `protobuf_oneof:"request"`
 	// The number that identifies the consumer within this stream, chosen by the client in `attach`. It can be left at 0
 	// if the stream has only one consumer.
@@ -1363,6 +1367,15 @@ func (x *ConsumeRequest) GetTake() *Take {
 	return nil
 }
 
+func (x *ConsumeRequest) GetUnsent() *Unsent {
+	if x != nil {
+		if x, ok := x.Request.(*ConsumeRequest_Unsent); ok {
+			return x.Unsent
+		}
+	}
+	return nil
+}
+
 func (x *ConsumeRequest) GetConsumer() uint32 {
 	if x != nil {
 		return x.Consumer
@@ -1426,6 +1439,11 @@ type ConsumeRequest_Take struct {
 	Take *Take `protobuf:"bytes,11,opt,name=take,proto3,oneof"`
 }
 
+type ConsumeRequest_Unsent struct {
+	// Used only between nodes.
+	Unsent *Unsent `protobuf:"bytes,12,opt,name=unsent,proto3,oneof"`
+}
+
 func (*ConsumeRequest_Attach) isConsumeRequest_Request() {}
 
 func (*ConsumeRequest_Ack) isConsumeRequest_Request() {}
@@ -1443,6 +1461,8 @@ func (*ConsumeRequest_Detach) isConsumeRequest_Request() {}
 func (*ConsumeRequest_Demand) isConsumeRequest_Request() {}
 
 func (*ConsumeRequest_Take) isConsumeRequest_Request() {}
+
+func (*ConsumeRequest_Unsent) isConsumeRequest_Request() {}
 
 // A request to open or resume a consumer.
 type Attach struct {
@@ -1725,6 +1745,61 @@ func (x *Take) GetIsIdle() bool {
 	return false
 }
 
+// Used only between nodes. Reports the deliveries of one partition that a slow link to the client holds up.
+type Unsent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The lease token of the first such delivery. The work timeouts of this and all later ones start again.
+	FirstToken uint64 `protobuf:"varint,1,opt,name=first_token,json=firstToken,proto3" json:"first_token,omitempty"`
+	// Whether the client has disconnected. The consumer is then detached, and those deliveries use no attempt.
+	IsDisconnected bool `protobuf:"varint,2,opt,name=is_disconnected,json=isDisconnected,proto3" json:"is_disconnected,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Unsent) Reset() {
+	*x = Unsent{}
+	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unsent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unsent) ProtoMessage() {}
+
+func (x *Unsent) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unsent.ProtoReflect.Descriptor instead.
+func (*Unsent) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Unsent) GetFirstToken() uint64 {
+	if x != nil {
+		return x.FirstToken
+	}
+	return 0
+}
+
+func (x *Unsent) GetIsDisconnected() bool {
+	if x != nil {
+		return x.IsDisconnected
+	}
+	return false
+}
+
 // Used only between nodes. The state of a consumer in one partition, in order with its deliveries.
 type PullStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1744,7 +1819,7 @@ type PullStatus struct {
 
 func (x *PullStatus) Reset() {
 	*x = PullStatus{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	mi := &file_dwell_v1_messages_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1756,7 +1831,7 @@ func (x *PullStatus) String() string {
 func (*PullStatus) ProtoMessage() {}
 
 func (x *PullStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[13]
+	mi := &file_dwell_v1_messages_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1769,7 +1844,7 @@ func (x *PullStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullStatus.ProtoReflect.Descriptor instead.
 func (*PullStatus) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{13}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PullStatus) GetHeld() uint32 {
@@ -1822,7 +1897,7 @@ type Demand struct {
 
 func (x *Demand) Reset() {
 	*x = Demand{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[14]
+	mi := &file_dwell_v1_messages_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +1909,7 @@ func (x *Demand) String() string {
 func (*Demand) ProtoMessage() {}
 
 func (x *Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[14]
+	mi := &file_dwell_v1_messages_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +1922,7 @@ func (x *Demand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Demand.ProtoReflect.Descriptor instead.
 func (*Demand) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{14}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Demand) GetCount() uint32 {
@@ -1870,7 +1945,7 @@ type SettleAck struct {
 
 func (x *SettleAck) Reset() {
 	*x = SettleAck{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[15]
+	mi := &file_dwell_v1_messages_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +1957,7 @@ func (x *SettleAck) String() string {
 func (*SettleAck) ProtoMessage() {}
 
 func (x *SettleAck) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[15]
+	mi := &file_dwell_v1_messages_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +1970,7 @@ func (x *SettleAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleAck.ProtoReflect.Descriptor instead.
 func (*SettleAck) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{15}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SettleAck) GetRequestId() uint64 {
@@ -1956,7 +2031,7 @@ type SettleNack struct {
 
 func (x *SettleNack) Reset() {
 	*x = SettleNack{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[16]
+	mi := &file_dwell_v1_messages_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1968,7 +2043,7 @@ func (x *SettleNack) String() string {
 func (*SettleNack) ProtoMessage() {}
 
 func (x *SettleNack) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[16]
+	mi := &file_dwell_v1_messages_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1981,7 +2056,7 @@ func (x *SettleNack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleNack.ProtoReflect.Descriptor instead.
 func (*SettleNack) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{16}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SettleNack) GetRequestId() uint64 {
@@ -2084,7 +2159,7 @@ type SettleExtend struct {
 
 func (x *SettleExtend) Reset() {
 	*x = SettleExtend{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[17]
+	mi := &file_dwell_v1_messages_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2096,7 +2171,7 @@ func (x *SettleExtend) String() string {
 func (*SettleExtend) ProtoMessage() {}
 
 func (x *SettleExtend) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[17]
+	mi := &file_dwell_v1_messages_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2109,7 +2184,7 @@ func (x *SettleExtend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleExtend.ProtoReflect.Descriptor instead.
 func (*SettleExtend) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{17}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SettleExtend) GetRequestId() uint64 {
@@ -2156,7 +2231,7 @@ type SetCredit struct {
 
 func (x *SetCredit) Reset() {
 	*x = SetCredit{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[18]
+	mi := &file_dwell_v1_messages_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2168,7 +2243,7 @@ func (x *SetCredit) String() string {
 func (*SetCredit) ProtoMessage() {}
 
 func (x *SetCredit) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[18]
+	mi := &file_dwell_v1_messages_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2181,7 +2256,7 @@ func (x *SetCredit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCredit.ProtoReflect.Descriptor instead.
 func (*SetCredit) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{18}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SetCredit) GetCredit() uint32 {
@@ -2222,7 +2297,7 @@ type CloseConsumer struct {
 
 func (x *CloseConsumer) Reset() {
 	*x = CloseConsumer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[19]
+	mi := &file_dwell_v1_messages_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2234,7 +2309,7 @@ func (x *CloseConsumer) String() string {
 func (*CloseConsumer) ProtoMessage() {}
 
 func (x *CloseConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[19]
+	mi := &file_dwell_v1_messages_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2247,7 +2322,7 @@ func (x *CloseConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseConsumer.ProtoReflect.Descriptor instead.
 func (*CloseConsumer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{19}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{20}
 }
 
 // A request to disconnect a consumer from the stream. The consumer keeps its leases until its session times out. The
@@ -2260,7 +2335,7 @@ type DetachConsumer struct {
 
 func (x *DetachConsumer) Reset() {
 	*x = DetachConsumer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[20]
+	mi := &file_dwell_v1_messages_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2272,7 +2347,7 @@ func (x *DetachConsumer) String() string {
 func (*DetachConsumer) ProtoMessage() {}
 
 func (x *DetachConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[20]
+	mi := &file_dwell_v1_messages_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2360,7 @@ func (x *DetachConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetachConsumer.ProtoReflect.Descriptor instead.
 func (*DetachConsumer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{20}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{21}
 }
 
 // Response message for `Messages.Consume`.
@@ -2312,7 +2387,7 @@ type ConsumeResponse struct {
 
 func (x *ConsumeResponse) Reset() {
 	*x = ConsumeResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[21]
+	mi := &file_dwell_v1_messages_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2399,7 @@ func (x *ConsumeResponse) String() string {
 func (*ConsumeResponse) ProtoMessage() {}
 
 func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[21]
+	mi := &file_dwell_v1_messages_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2412,7 @@ func (x *ConsumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeResponse.ProtoReflect.Descriptor instead.
 func (*ConsumeResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{21}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ConsumeResponse) GetResponse() isConsumeResponse_Response {
@@ -2499,7 +2574,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[22]
+	mi := &file_dwell_v1_messages_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2511,7 +2586,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[22]
+	mi := &file_dwell_v1_messages_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2524,7 +2599,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{22}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Heartbeat) GetPrecedesLargeResponse() bool {
@@ -2546,7 +2621,7 @@ type ConsumerEnded struct {
 
 func (x *ConsumerEnded) Reset() {
 	*x = ConsumerEnded{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[23]
+	mi := &file_dwell_v1_messages_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2558,7 +2633,7 @@ func (x *ConsumerEnded) String() string {
 func (*ConsumerEnded) ProtoMessage() {}
 
 func (x *ConsumerEnded) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[23]
+	mi := &file_dwell_v1_messages_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2571,7 +2646,7 @@ func (x *ConsumerEnded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerEnded.ProtoReflect.Descriptor instead.
 func (*ConsumerEnded) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{23}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ConsumerEnded) GetFailure() *Failure {
@@ -2598,7 +2673,7 @@ type Attached struct {
 
 func (x *Attached) Reset() {
 	*x = Attached{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[24]
+	mi := &file_dwell_v1_messages_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2610,7 +2685,7 @@ func (x *Attached) String() string {
 func (*Attached) ProtoMessage() {}
 
 func (x *Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[24]
+	mi := &file_dwell_v1_messages_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2623,7 +2698,7 @@ func (x *Attached) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attached.ProtoReflect.Descriptor instead.
 func (*Attached) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{24}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Attached) GetConsumerId() string {
@@ -2671,7 +2746,7 @@ type Revoked struct {
 
 func (x *Revoked) Reset() {
 	*x = Revoked{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[25]
+	mi := &file_dwell_v1_messages_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2683,7 +2758,7 @@ func (x *Revoked) String() string {
 func (*Revoked) ProtoMessage() {}
 
 func (x *Revoked) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[25]
+	mi := &file_dwell_v1_messages_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2696,7 +2771,7 @@ func (x *Revoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revoked.ProtoReflect.Descriptor instead.
 func (*Revoked) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{25}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Revoked) GetLeases() []*Lease {
@@ -2725,7 +2800,7 @@ type FlowChanged struct {
 
 func (x *FlowChanged) Reset() {
 	*x = FlowChanged{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[26]
+	mi := &file_dwell_v1_messages_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +2812,7 @@ func (x *FlowChanged) String() string {
 func (*FlowChanged) ProtoMessage() {}
 
 func (x *FlowChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[26]
+	mi := &file_dwell_v1_messages_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +2825,7 @@ func (x *FlowChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowChanged.ProtoReflect.Descriptor instead.
 func (*FlowChanged) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{26}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FlowChanged) GetOnDemand() bool {
@@ -2771,7 +2846,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[27]
+	mi := &file_dwell_v1_messages_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +2858,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[27]
+	mi := &file_dwell_v1_messages_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +2871,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{27}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Deliveries) GetDeliveries() []*Delivery {
@@ -2821,7 +2896,7 @@ type Settled struct {
 
 func (x *Settled) Reset() {
 	*x = Settled{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[28]
+	mi := &file_dwell_v1_messages_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2833,7 +2908,7 @@ func (x *Settled) String() string {
 func (*Settled) ProtoMessage() {}
 
 func (x *Settled) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[28]
+	mi := &file_dwell_v1_messages_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2846,7 +2921,7 @@ func (x *Settled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settled.ProtoReflect.Descriptor instead.
 func (*Settled) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{28}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Settled) GetRequestId() uint64 {
@@ -2888,7 +2963,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[29]
+	mi := &file_dwell_v1_messages_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +2975,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[29]
+	mi := &file_dwell_v1_messages_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +2988,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{29}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReceiveRequest) GetQueue() string {
@@ -2955,7 +3030,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[30]
+	mi := &file_dwell_v1_messages_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2967,7 +3042,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[30]
+	mi := &file_dwell_v1_messages_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2980,7 +3055,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{30}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReceiveResponse) GetDeliveries() []*Delivery {
@@ -3003,7 +3078,7 @@ type AckRequest struct {
 
 func (x *AckRequest) Reset() {
 	*x = AckRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[31]
+	mi := &file_dwell_v1_messages_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3015,7 +3090,7 @@ func (x *AckRequest) String() string {
 func (*AckRequest) ProtoMessage() {}
 
 func (x *AckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[31]
+	mi := &file_dwell_v1_messages_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3028,7 +3103,7 @@ func (x *AckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckRequest.ProtoReflect.Descriptor instead.
 func (*AckRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{31}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AckRequest) GetQueue() string {
@@ -3056,7 +3131,7 @@ type AckResponse struct {
 
 func (x *AckResponse) Reset() {
 	*x = AckResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[32]
+	mi := &file_dwell_v1_messages_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3068,7 +3143,7 @@ func (x *AckResponse) String() string {
 func (*AckResponse) ProtoMessage() {}
 
 func (x *AckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[32]
+	mi := &file_dwell_v1_messages_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3081,7 +3156,7 @@ func (x *AckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckResponse.ProtoReflect.Descriptor instead.
 func (*AckResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{32}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AckResponse) GetLost() []*Lease {
@@ -3135,7 +3210,7 @@ type NackRequest struct {
 
 func (x *NackRequest) Reset() {
 	*x = NackRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[33]
+	mi := &file_dwell_v1_messages_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3147,7 +3222,7 @@ func (x *NackRequest) String() string {
 func (*NackRequest) ProtoMessage() {}
 
 func (x *NackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[33]
+	mi := &file_dwell_v1_messages_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3160,7 +3235,7 @@ func (x *NackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NackRequest.ProtoReflect.Descriptor instead.
 func (*NackRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{33}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NackRequest) GetQueue() string {
@@ -3258,7 +3333,7 @@ type NackResponse struct {
 
 func (x *NackResponse) Reset() {
 	*x = NackResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[34]
+	mi := &file_dwell_v1_messages_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3270,7 +3345,7 @@ func (x *NackResponse) String() string {
 func (*NackResponse) ProtoMessage() {}
 
 func (x *NackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[34]
+	mi := &file_dwell_v1_messages_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3358,7 @@ func (x *NackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NackResponse.ProtoReflect.Descriptor instead.
 func (*NackResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{34}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NackResponse) GetLost() []*Lease {
@@ -3309,7 +3384,7 @@ type ExtendRequest struct {
 
 func (x *ExtendRequest) Reset() {
 	*x = ExtendRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[35]
+	mi := &file_dwell_v1_messages_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3396,7 @@ func (x *ExtendRequest) String() string {
 func (*ExtendRequest) ProtoMessage() {}
 
 func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[35]
+	mi := &file_dwell_v1_messages_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3409,7 @@ func (x *ExtendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendRequest.ProtoReflect.Descriptor instead.
 func (*ExtendRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{35}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExtendRequest) GetQueue() string {
@@ -3369,7 +3444,7 @@ type ExtendResponse struct {
 
 func (x *ExtendResponse) Reset() {
 	*x = ExtendResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[36]
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3381,7 +3456,7 @@ func (x *ExtendResponse) String() string {
 func (*ExtendResponse) ProtoMessage() {}
 
 func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[36]
+	mi := &file_dwell_v1_messages_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3394,7 +3469,7 @@ func (x *ExtendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtendResponse.ProtoReflect.Descriptor instead.
 func (*ExtendResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{36}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExtendResponse) GetLost() []*Lease {
@@ -3415,7 +3490,7 @@ type GetProducerRequest struct {
 
 func (x *GetProducerRequest) Reset() {
 	*x = GetProducerRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3427,7 +3502,7 @@ func (x *GetProducerRequest) String() string {
 func (*GetProducerRequest) ProtoMessage() {}
 
 func (x *GetProducerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[37]
+	mi := &file_dwell_v1_messages_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3440,7 +3515,7 @@ func (x *GetProducerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProducerRequest.ProtoReflect.Descriptor instead.
 func (*GetProducerRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{37}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetProducerRequest) GetProducerId() string {
@@ -3470,7 +3545,7 @@ type GetProducerResponse struct {
 
 func (x *GetProducerResponse) Reset() {
 	*x = GetProducerResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3557,7 @@ func (x *GetProducerResponse) String() string {
 func (*GetProducerResponse) ProtoMessage() {}
 
 func (x *GetProducerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[38]
+	mi := &file_dwell_v1_messages_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3570,7 @@ func (x *GetProducerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetProducerResponse.ProtoReflect.Descriptor instead.
 func (*GetProducerResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{38}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetProducerResponse) GetNextSequence() uint64 {
@@ -3542,7 +3617,7 @@ type ListProducersRequest struct {
 
 func (x *ListProducersRequest) Reset() {
 	*x = ListProducersRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3554,7 +3629,7 @@ func (x *ListProducersRequest) String() string {
 func (*ListProducersRequest) ProtoMessage() {}
 
 func (x *ListProducersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[39]
+	mi := &file_dwell_v1_messages_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3567,7 +3642,7 @@ func (x *ListProducersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProducersRequest.ProtoReflect.Descriptor instead.
 func (*ListProducersRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{39}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
 }
 
 // Response message for `Messages.ListProducers`.
@@ -3581,7 +3656,7 @@ type ListProducersResponse struct {
 
 func (x *ListProducersResponse) Reset() {
 	*x = ListProducersResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3668,7 @@ func (x *ListProducersResponse) String() string {
 func (*ListProducersResponse) ProtoMessage() {}
 
 func (x *ListProducersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[40]
+	mi := &file_dwell_v1_messages_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3681,7 @@ func (x *ListProducersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProducersResponse.ProtoReflect.Descriptor instead.
 func (*ListProducersResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{40}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListProducersResponse) GetProducers() []*DurableProducer {
@@ -3635,7 +3710,7 @@ type DurableProducer struct {
 
 func (x *DurableProducer) Reset() {
 	*x = DurableProducer{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +3722,7 @@ func (x *DurableProducer) String() string {
 func (*DurableProducer) ProtoMessage() {}
 
 func (x *DurableProducer) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[41]
+	mi := &file_dwell_v1_messages_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +3735,7 @@ func (x *DurableProducer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DurableProducer.ProtoReflect.Descriptor instead.
 func (*DurableProducer) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{41}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DurableProducer) GetProducerId() string {
@@ -3711,7 +3786,7 @@ type DeleteProducerRequest struct {
 
 func (x *DeleteProducerRequest) Reset() {
 	*x = DeleteProducerRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3723,7 +3798,7 @@ func (x *DeleteProducerRequest) String() string {
 func (*DeleteProducerRequest) ProtoMessage() {}
 
 func (x *DeleteProducerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[42]
+	mi := &file_dwell_v1_messages_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +3811,7 @@ func (x *DeleteProducerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteProducerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteProducerRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{42}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteProducerRequest) GetProducerId() string {
@@ -3762,7 +3837,7 @@ type DeleteProducerResponse struct {
 
 func (x *DeleteProducerResponse) Reset() {
 	*x = DeleteProducerResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[43]
+	mi := &file_dwell_v1_messages_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3774,7 +3849,7 @@ func (x *DeleteProducerResponse) String() string {
 func (*DeleteProducerResponse) ProtoMessage() {}
 
 func (x *DeleteProducerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[43]
+	mi := &file_dwell_v1_messages_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3787,7 +3862,7 @@ func (x *DeleteProducerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteProducerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteProducerResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{43}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{44}
 }
 
 // Request message for `Messages.GetQueueCounts`.
@@ -3801,7 +3876,7 @@ type GetQueueCountsRequest struct {
 
 func (x *GetQueueCountsRequest) Reset() {
 	*x = GetQueueCountsRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[44]
+	mi := &file_dwell_v1_messages_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +3888,7 @@ func (x *GetQueueCountsRequest) String() string {
 func (*GetQueueCountsRequest) ProtoMessage() {}
 
 func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[44]
+	mi := &file_dwell_v1_messages_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +3901,7 @@ func (x *GetQueueCountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsRequest.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{44}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetQueueCountsRequest) GetQueue() string {
@@ -3847,7 +3922,7 @@ type GetQueueCountsResponse struct {
 
 func (x *GetQueueCountsResponse) Reset() {
 	*x = GetQueueCountsResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[45]
+	mi := &file_dwell_v1_messages_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3859,7 +3934,7 @@ func (x *GetQueueCountsResponse) String() string {
 func (*GetQueueCountsResponse) ProtoMessage() {}
 
 func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[45]
+	mi := &file_dwell_v1_messages_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3872,7 +3947,7 @@ func (x *GetQueueCountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQueueCountsResponse.ProtoReflect.Descriptor instead.
 func (*GetQueueCountsResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{45}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetQueueCountsResponse) GetCounts() *QueueCounts {
@@ -3904,7 +3979,7 @@ type QueueCounts struct {
 
 func (x *QueueCounts) Reset() {
 	*x = QueueCounts{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[46]
+	mi := &file_dwell_v1_messages_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3916,7 +3991,7 @@ func (x *QueueCounts) String() string {
 func (*QueueCounts) ProtoMessage() {}
 
 func (x *QueueCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[46]
+	mi := &file_dwell_v1_messages_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3929,7 +4004,7 @@ func (x *QueueCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueCounts.ProtoReflect.Descriptor instead.
 func (*QueueCounts) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{46}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QueueCounts) GetScheduled() uint64 {
@@ -3987,7 +4062,7 @@ type QueueLeases struct {
 
 func (x *QueueLeases) Reset() {
 	*x = QueueLeases{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[47]
+	mi := &file_dwell_v1_messages_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4074,7 @@ func (x *QueueLeases) String() string {
 func (*QueueLeases) ProtoMessage() {}
 
 func (x *QueueLeases) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[47]
+	mi := &file_dwell_v1_messages_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4087,7 @@ func (x *QueueLeases) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueLeases.ProtoReflect.Descriptor instead.
 func (*QueueLeases) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{47}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *QueueLeases) GetQueue() string {
@@ -4045,7 +4120,7 @@ type TransactRequest struct {
 
 func (x *TransactRequest) Reset() {
 	*x = TransactRequest{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[48]
+	mi := &file_dwell_v1_messages_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4057,7 +4132,7 @@ func (x *TransactRequest) String() string {
 func (*TransactRequest) ProtoMessage() {}
 
 func (x *TransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[48]
+	mi := &file_dwell_v1_messages_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4070,7 +4145,7 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{48}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TransactRequest) GetAcks() []*QueueLeases {
@@ -4105,7 +4180,7 @@ type TransactResponse struct {
 
 func (x *TransactResponse) Reset() {
 	*x = TransactResponse{}
-	mi := &file_dwell_v1_messages_proto_msgTypes[49]
+	mi := &file_dwell_v1_messages_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4117,7 +4192,7 @@ func (x *TransactResponse) String() string {
 func (*TransactResponse) ProtoMessage() {}
 
 func (x *TransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_dwell_v1_messages_proto_msgTypes[49]
+	mi := &file_dwell_v1_messages_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4130,7 +4205,7 @@ func (x *TransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
 func (*TransactResponse) Descriptor() ([]byte, []int) {
-	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{49}
+	return file_dwell_v1_messages_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TransactResponse) GetResults() []*PublishResult {
@@ -4211,7 +4286,7 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\x04R\trequestId\x129\n" +
 	"\tconfirmed\x18\x02 \x01(\v2\x19.dwell.v1.PublishResponseH\x00R\tconfirmed\x12-\n" +
 	"\arefused\x18\x03 \x01(\v2\x11.dwell.v1.FailureH\x00R\arefusedB\t\n" +
-	"\aoutcome\"\xfb\x03\n" +
+	"\aoutcome\"\xa7\x04\n" +
 	"\x0eConsumeRequest\x12*\n" +
 	"\x06attach\x18\x01 \x01(\v2\x10.dwell.v1.AttachH\x00R\x06attach\x12'\n" +
 	"\x03ack\x18\x02 \x01(\v2\x13.dwell.v1.SettleAckH\x00R\x03ack\x12*\n" +
@@ -4222,7 +4297,8 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\x06detach\x18\b \x01(\v2\x18.dwell.v1.DetachConsumerH\x00R\x06detach\x12*\n" +
 	"\x06demand\x18\n" +
 	" \x01(\v2\x10.dwell.v1.DemandH\x00R\x06demand\x12$\n" +
-	"\x04take\x18\v \x01(\v2\x0e.dwell.v1.TakeH\x00R\x04take\x12\x1a\n" +
+	"\x04take\x18\v \x01(\v2\x0e.dwell.v1.TakeH\x00R\x04take\x12*\n" +
+	"\x06unsent\x18\f \x01(\v2\x10.dwell.v1.UnsentH\x00R\x06unsent\x12\x1a\n" +
 	"\bconsumer\x18\a \x01(\rR\bconsumer\x12\x1d\n" +
 	"\astarted\x18\t \x01(\x04H\x01R\astarted\x88\x01\x01B\t\n" +
 	"\arequestB\n" +
@@ -4253,7 +4329,11 @@ const file_dwell_v1_messages_proto_rawDesc = "" +
 	"\t_queue_idJ\x04\b\x01\x10\x02J\x04\b\v\x10\f\"5\n" +
 	"\x04Take\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12\x17\n" +
-	"\ais_idle\x18\x02 \x01(\bR\x06isIdle\"\xb0\x01\n" +
+	"\ais_idle\x18\x02 \x01(\bR\x06isIdle\"R\n" +
+	"\x06Unsent\x12\x1f\n" +
+	"\vfirst_token\x18\x01 \x01(\x04R\n" +
+	"firstToken\x12'\n" +
+	"\x0fis_disconnected\x18\x02 \x01(\bR\x0eisDisconnected\"\xb0\x01\n" +
 	"\n" +
 	"PullStatus\x12\x17\n" +
 	"\x04held\x18\x01 \x01(\rH\x00R\x04held\x88\x01\x01\x12\x1f\n" +
@@ -4484,7 +4564,7 @@ func file_dwell_v1_messages_proto_rawDescGZIP() []byte {
 }
 
 var file_dwell_v1_messages_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_dwell_v1_messages_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_dwell_v1_messages_proto_goTypes = []any{
 	(ConflictAction)(0),            // 0: dwell.v1.ConflictAction
 	(ConflictOutcome)(0),           // 1: dwell.v1.ConflictOutcome
@@ -4504,143 +4584,145 @@ var file_dwell_v1_messages_proto_goTypes = []any{
 	(*ConsumeRequest)(nil),         // 15: dwell.v1.ConsumeRequest
 	(*Attach)(nil),                 // 16: dwell.v1.Attach
 	(*Take)(nil),                   // 17: dwell.v1.Take
-	(*PullStatus)(nil),             // 18: dwell.v1.PullStatus
-	(*Demand)(nil),                 // 19: dwell.v1.Demand
-	(*SettleAck)(nil),              // 20: dwell.v1.SettleAck
-	(*SettleNack)(nil),             // 21: dwell.v1.SettleNack
-	(*SettleExtend)(nil),           // 22: dwell.v1.SettleExtend
-	(*SetCredit)(nil),              // 23: dwell.v1.SetCredit
-	(*CloseConsumer)(nil),          // 24: dwell.v1.CloseConsumer
-	(*DetachConsumer)(nil),         // 25: dwell.v1.DetachConsumer
-	(*ConsumeResponse)(nil),        // 26: dwell.v1.ConsumeResponse
-	(*Heartbeat)(nil),              // 27: dwell.v1.Heartbeat
-	(*ConsumerEnded)(nil),          // 28: dwell.v1.ConsumerEnded
-	(*Attached)(nil),               // 29: dwell.v1.Attached
-	(*Revoked)(nil),                // 30: dwell.v1.Revoked
-	(*FlowChanged)(nil),            // 31: dwell.v1.FlowChanged
-	(*Deliveries)(nil),             // 32: dwell.v1.Deliveries
-	(*Settled)(nil),                // 33: dwell.v1.Settled
-	(*ReceiveRequest)(nil),         // 34: dwell.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),        // 35: dwell.v1.ReceiveResponse
-	(*AckRequest)(nil),             // 36: dwell.v1.AckRequest
-	(*AckResponse)(nil),            // 37: dwell.v1.AckResponse
-	(*NackRequest)(nil),            // 38: dwell.v1.NackRequest
-	(*NackResponse)(nil),           // 39: dwell.v1.NackResponse
-	(*ExtendRequest)(nil),          // 40: dwell.v1.ExtendRequest
-	(*ExtendResponse)(nil),         // 41: dwell.v1.ExtendResponse
-	(*GetProducerRequest)(nil),     // 42: dwell.v1.GetProducerRequest
-	(*GetProducerResponse)(nil),    // 43: dwell.v1.GetProducerResponse
-	(*ListProducersRequest)(nil),   // 44: dwell.v1.ListProducersRequest
-	(*ListProducersResponse)(nil),  // 45: dwell.v1.ListProducersResponse
-	(*DurableProducer)(nil),        // 46: dwell.v1.DurableProducer
-	(*DeleteProducerRequest)(nil),  // 47: dwell.v1.DeleteProducerRequest
-	(*DeleteProducerResponse)(nil), // 48: dwell.v1.DeleteProducerResponse
-	(*GetQueueCountsRequest)(nil),  // 49: dwell.v1.GetQueueCountsRequest
-	(*GetQueueCountsResponse)(nil), // 50: dwell.v1.GetQueueCountsResponse
-	(*QueueCounts)(nil),            // 51: dwell.v1.QueueCounts
-	(*QueueLeases)(nil),            // 52: dwell.v1.QueueLeases
-	(*TransactRequest)(nil),        // 53: dwell.v1.TransactRequest
-	(*TransactResponse)(nil),       // 54: dwell.v1.TransactResponse
-	(*Message)(nil),                // 55: dwell.v1.Message
-	(*Timing)(nil),                 // 56: dwell.v1.Timing
-	(*CalendarTiming)(nil),         // 57: dwell.v1.CalendarTiming
-	(*Handle)(nil),                 // 58: dwell.v1.Handle
-	(*Failure)(nil),                // 59: dwell.v1.Failure
-	(*Lease)(nil),                  // 60: dwell.v1.Lease
-	(*Delivery)(nil),               // 61: dwell.v1.Delivery
+	(*Unsent)(nil),                 // 18: dwell.v1.Unsent
+	(*PullStatus)(nil),             // 19: dwell.v1.PullStatus
+	(*Demand)(nil),                 // 20: dwell.v1.Demand
+	(*SettleAck)(nil),              // 21: dwell.v1.SettleAck
+	(*SettleNack)(nil),             // 22: dwell.v1.SettleNack
+	(*SettleExtend)(nil),           // 23: dwell.v1.SettleExtend
+	(*SetCredit)(nil),              // 24: dwell.v1.SetCredit
+	(*CloseConsumer)(nil),          // 25: dwell.v1.CloseConsumer
+	(*DetachConsumer)(nil),         // 26: dwell.v1.DetachConsumer
+	(*ConsumeResponse)(nil),        // 27: dwell.v1.ConsumeResponse
+	(*Heartbeat)(nil),              // 28: dwell.v1.Heartbeat
+	(*ConsumerEnded)(nil),          // 29: dwell.v1.ConsumerEnded
+	(*Attached)(nil),               // 30: dwell.v1.Attached
+	(*Revoked)(nil),                // 31: dwell.v1.Revoked
+	(*FlowChanged)(nil),            // 32: dwell.v1.FlowChanged
+	(*Deliveries)(nil),             // 33: dwell.v1.Deliveries
+	(*Settled)(nil),                // 34: dwell.v1.Settled
+	(*ReceiveRequest)(nil),         // 35: dwell.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),        // 36: dwell.v1.ReceiveResponse
+	(*AckRequest)(nil),             // 37: dwell.v1.AckRequest
+	(*AckResponse)(nil),            // 38: dwell.v1.AckResponse
+	(*NackRequest)(nil),            // 39: dwell.v1.NackRequest
+	(*NackResponse)(nil),           // 40: dwell.v1.NackResponse
+	(*ExtendRequest)(nil),          // 41: dwell.v1.ExtendRequest
+	(*ExtendResponse)(nil),         // 42: dwell.v1.ExtendResponse
+	(*GetProducerRequest)(nil),     // 43: dwell.v1.GetProducerRequest
+	(*GetProducerResponse)(nil),    // 44: dwell.v1.GetProducerResponse
+	(*ListProducersRequest)(nil),   // 45: dwell.v1.ListProducersRequest
+	(*ListProducersResponse)(nil),  // 46: dwell.v1.ListProducersResponse
+	(*DurableProducer)(nil),        // 47: dwell.v1.DurableProducer
+	(*DeleteProducerRequest)(nil),  // 48: dwell.v1.DeleteProducerRequest
+	(*DeleteProducerResponse)(nil), // 49: dwell.v1.DeleteProducerResponse
+	(*GetQueueCountsRequest)(nil),  // 50: dwell.v1.GetQueueCountsRequest
+	(*GetQueueCountsResponse)(nil), // 51: dwell.v1.GetQueueCountsResponse
+	(*QueueCounts)(nil),            // 52: dwell.v1.QueueCounts
+	(*QueueLeases)(nil),            // 53: dwell.v1.QueueLeases
+	(*TransactRequest)(nil),        // 54: dwell.v1.TransactRequest
+	(*TransactResponse)(nil),       // 55: dwell.v1.TransactResponse
+	(*Message)(nil),                // 56: dwell.v1.Message
+	(*Timing)(nil),                 // 57: dwell.v1.Timing
+	(*CalendarTiming)(nil),         // 58: dwell.v1.CalendarTiming
+	(*Handle)(nil),                 // 59: dwell.v1.Handle
+	(*Failure)(nil),                // 60: dwell.v1.Failure
+	(*Lease)(nil),                  // 61: dwell.v1.Lease
+	(*Delivery)(nil),               // 62: dwell.v1.Delivery
 }
 var file_dwell_v1_messages_proto_depIdxs = []int32{
-	55, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
-	56, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
+	56, // 0: dwell.v1.PublishMessage.message:type_name -> dwell.v1.Message
+	57, // 1: dwell.v1.PublishMessage.timing:type_name -> dwell.v1.Timing
 	6,  // 2: dwell.v1.PublishMessage.on_conflict:type_name -> dwell.v1.OnConflict
-	57, // 3: dwell.v1.PublishMessage.calendar:type_name -> dwell.v1.CalendarTiming
+	58, // 3: dwell.v1.PublishMessage.calendar:type_name -> dwell.v1.CalendarTiming
 	0,  // 4: dwell.v1.OnConflict.action:type_name -> dwell.v1.ConflictAction
 	1,  // 5: dwell.v1.ConflictResult.outcome:type_name -> dwell.v1.ConflictOutcome
 	5,  // 6: dwell.v1.PublishRequest.messages:type_name -> dwell.v1.PublishMessage
 	8,  // 7: dwell.v1.PublishRequest.producer:type_name -> dwell.v1.ProducerSequence
-	58, // 8: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
+	59, // 8: dwell.v1.PublishResult.handle:type_name -> dwell.v1.Handle
 	3,  // 9: dwell.v1.PublishResult.outcome:type_name -> dwell.v1.PublishOutcome
 	11, // 10: dwell.v1.PublishResult.additional:type_name -> dwell.v1.PublishCopy
 	2,  // 11: dwell.v1.PublishResult.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 12: dwell.v1.PublishResult.conflict:type_name -> dwell.v1.ConflictResult
-	58, // 13: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
+	59, // 13: dwell.v1.PublishCopy.handle:type_name -> dwell.v1.Handle
 	2,  // 14: dwell.v1.PublishCopy.original_state:type_name -> dwell.v1.OriginalState
 	7,  // 15: dwell.v1.PublishCopy.conflict:type_name -> dwell.v1.ConflictResult
 	10, // 16: dwell.v1.PublishResponse.results:type_name -> dwell.v1.PublishResult
 	9,  // 17: dwell.v1.PublishStreamRequest.publish:type_name -> dwell.v1.PublishRequest
 	12, // 18: dwell.v1.PublishStreamResponse.confirmed:type_name -> dwell.v1.PublishResponse
-	59, // 19: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
+	60, // 19: dwell.v1.PublishStreamResponse.refused:type_name -> dwell.v1.Failure
 	16, // 20: dwell.v1.ConsumeRequest.attach:type_name -> dwell.v1.Attach
-	20, // 21: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
-	21, // 22: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
-	22, // 23: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
-	23, // 24: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
-	24, // 25: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
-	25, // 26: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
-	19, // 27: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
+	21, // 21: dwell.v1.ConsumeRequest.ack:type_name -> dwell.v1.SettleAck
+	22, // 22: dwell.v1.ConsumeRequest.nack:type_name -> dwell.v1.SettleNack
+	23, // 23: dwell.v1.ConsumeRequest.extend:type_name -> dwell.v1.SettleExtend
+	24, // 24: dwell.v1.ConsumeRequest.credit:type_name -> dwell.v1.SetCredit
+	25, // 25: dwell.v1.ConsumeRequest.close:type_name -> dwell.v1.CloseConsumer
+	26, // 26: dwell.v1.ConsumeRequest.detach:type_name -> dwell.v1.DetachConsumer
+	20, // 27: dwell.v1.ConsumeRequest.demand:type_name -> dwell.v1.Demand
 	17, // 28: dwell.v1.ConsumeRequest.take:type_name -> dwell.v1.Take
-	60, // 29: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
-	60, // 30: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
-	60, // 31: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
-	60, // 32: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
-	29, // 33: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
-	32, // 34: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
-	33, // 35: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
-	28, // 36: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
-	27, // 37: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
-	30, // 38: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
-	31, // 39: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
-	18, // 40: dwell.v1.ConsumeResponse.pulled:type_name -> dwell.v1.PullStatus
-	59, // 41: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
-	60, // 42: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
-	60, // 43: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
-	4,  // 44: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
-	61, // 45: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
-	60, // 46: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
-	59, // 47: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
-	61, // 48: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
-	60, // 49: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
-	60, // 50: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
-	60, // 51: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
-	60, // 52: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
-	60, // 53: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
-	60, // 54: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
-	46, // 55: dwell.v1.ListProducersResponse.producers:type_name -> dwell.v1.DurableProducer
-	51, // 56: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
-	60, // 57: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
-	52, // 58: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
-	5,  // 59: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
-	8,  // 60: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
-	10, // 61: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
-	9,  // 62: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
-	13, // 63: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
-	15, // 64: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
-	34, // 65: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
-	36, // 66: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
-	38, // 67: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
-	40, // 68: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
-	53, // 69: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
-	42, // 70: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
-	44, // 71: dwell.v1.Messages.ListProducers:input_type -> dwell.v1.ListProducersRequest
-	47, // 72: dwell.v1.Messages.DeleteProducer:input_type -> dwell.v1.DeleteProducerRequest
-	49, // 73: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
-	12, // 74: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
-	14, // 75: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
-	26, // 76: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
-	35, // 77: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
-	37, // 78: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
-	39, // 79: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
-	41, // 80: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
-	54, // 81: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
-	43, // 82: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
-	45, // 83: dwell.v1.Messages.ListProducers:output_type -> dwell.v1.ListProducersResponse
-	48, // 84: dwell.v1.Messages.DeleteProducer:output_type -> dwell.v1.DeleteProducerResponse
-	50, // 85: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
-	74, // [74:86] is the sub-list for method output_type
-	62, // [62:74] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	18, // 29: dwell.v1.ConsumeRequest.unsent:type_name -> dwell.v1.Unsent
+	61, // 30: dwell.v1.Attach.holding:type_name -> dwell.v1.Lease
+	61, // 31: dwell.v1.SettleAck.leases:type_name -> dwell.v1.Lease
+	61, // 32: dwell.v1.SettleNack.leases:type_name -> dwell.v1.Lease
+	61, // 33: dwell.v1.SettleExtend.leases:type_name -> dwell.v1.Lease
+	30, // 34: dwell.v1.ConsumeResponse.attached:type_name -> dwell.v1.Attached
+	33, // 35: dwell.v1.ConsumeResponse.deliveries:type_name -> dwell.v1.Deliveries
+	34, // 36: dwell.v1.ConsumeResponse.settled:type_name -> dwell.v1.Settled
+	29, // 37: dwell.v1.ConsumeResponse.ended:type_name -> dwell.v1.ConsumerEnded
+	28, // 38: dwell.v1.ConsumeResponse.heartbeat:type_name -> dwell.v1.Heartbeat
+	31, // 39: dwell.v1.ConsumeResponse.revoked:type_name -> dwell.v1.Revoked
+	32, // 40: dwell.v1.ConsumeResponse.flow_changed:type_name -> dwell.v1.FlowChanged
+	19, // 41: dwell.v1.ConsumeResponse.pulled:type_name -> dwell.v1.PullStatus
+	60, // 42: dwell.v1.ConsumerEnded.failure:type_name -> dwell.v1.Failure
+	61, // 43: dwell.v1.Attached.lost:type_name -> dwell.v1.Lease
+	61, // 44: dwell.v1.Revoked.leases:type_name -> dwell.v1.Lease
+	4,  // 45: dwell.v1.Revoked.reason:type_name -> dwell.v1.RevokeReason
+	62, // 46: dwell.v1.Deliveries.deliveries:type_name -> dwell.v1.Delivery
+	61, // 47: dwell.v1.Settled.lost:type_name -> dwell.v1.Lease
+	60, // 48: dwell.v1.Settled.refused:type_name -> dwell.v1.Failure
+	62, // 49: dwell.v1.ReceiveResponse.deliveries:type_name -> dwell.v1.Delivery
+	61, // 50: dwell.v1.AckRequest.leases:type_name -> dwell.v1.Lease
+	61, // 51: dwell.v1.AckResponse.lost:type_name -> dwell.v1.Lease
+	61, // 52: dwell.v1.NackRequest.leases:type_name -> dwell.v1.Lease
+	61, // 53: dwell.v1.NackResponse.lost:type_name -> dwell.v1.Lease
+	61, // 54: dwell.v1.ExtendRequest.leases:type_name -> dwell.v1.Lease
+	61, // 55: dwell.v1.ExtendResponse.lost:type_name -> dwell.v1.Lease
+	47, // 56: dwell.v1.ListProducersResponse.producers:type_name -> dwell.v1.DurableProducer
+	52, // 57: dwell.v1.GetQueueCountsResponse.counts:type_name -> dwell.v1.QueueCounts
+	61, // 58: dwell.v1.QueueLeases.leases:type_name -> dwell.v1.Lease
+	53, // 59: dwell.v1.TransactRequest.acks:type_name -> dwell.v1.QueueLeases
+	5,  // 60: dwell.v1.TransactRequest.messages:type_name -> dwell.v1.PublishMessage
+	8,  // 61: dwell.v1.TransactRequest.producer:type_name -> dwell.v1.ProducerSequence
+	10, // 62: dwell.v1.TransactResponse.results:type_name -> dwell.v1.PublishResult
+	9,  // 63: dwell.v1.Messages.Publish:input_type -> dwell.v1.PublishRequest
+	13, // 64: dwell.v1.Messages.PublishStream:input_type -> dwell.v1.PublishStreamRequest
+	15, // 65: dwell.v1.Messages.Consume:input_type -> dwell.v1.ConsumeRequest
+	35, // 66: dwell.v1.Messages.Receive:input_type -> dwell.v1.ReceiveRequest
+	37, // 67: dwell.v1.Messages.Ack:input_type -> dwell.v1.AckRequest
+	39, // 68: dwell.v1.Messages.Nack:input_type -> dwell.v1.NackRequest
+	41, // 69: dwell.v1.Messages.Extend:input_type -> dwell.v1.ExtendRequest
+	54, // 70: dwell.v1.Messages.Transact:input_type -> dwell.v1.TransactRequest
+	43, // 71: dwell.v1.Messages.GetProducer:input_type -> dwell.v1.GetProducerRequest
+	45, // 72: dwell.v1.Messages.ListProducers:input_type -> dwell.v1.ListProducersRequest
+	48, // 73: dwell.v1.Messages.DeleteProducer:input_type -> dwell.v1.DeleteProducerRequest
+	50, // 74: dwell.v1.Messages.GetQueueCounts:input_type -> dwell.v1.GetQueueCountsRequest
+	12, // 75: dwell.v1.Messages.Publish:output_type -> dwell.v1.PublishResponse
+	14, // 76: dwell.v1.Messages.PublishStream:output_type -> dwell.v1.PublishStreamResponse
+	27, // 77: dwell.v1.Messages.Consume:output_type -> dwell.v1.ConsumeResponse
+	36, // 78: dwell.v1.Messages.Receive:output_type -> dwell.v1.ReceiveResponse
+	38, // 79: dwell.v1.Messages.Ack:output_type -> dwell.v1.AckResponse
+	40, // 80: dwell.v1.Messages.Nack:output_type -> dwell.v1.NackResponse
+	42, // 81: dwell.v1.Messages.Extend:output_type -> dwell.v1.ExtendResponse
+	55, // 82: dwell.v1.Messages.Transact:output_type -> dwell.v1.TransactResponse
+	44, // 83: dwell.v1.Messages.GetProducer:output_type -> dwell.v1.GetProducerResponse
+	46, // 84: dwell.v1.Messages.ListProducers:output_type -> dwell.v1.ListProducersResponse
+	49, // 85: dwell.v1.Messages.DeleteProducer:output_type -> dwell.v1.DeleteProducerResponse
+	51, // 86: dwell.v1.Messages.GetQueueCounts:output_type -> dwell.v1.GetQueueCountsResponse
+	75, // [75:87] is the sub-list for method output_type
+	63, // [63:75] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_messages_proto_init() }
@@ -4664,11 +4746,12 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeRequest_Detach)(nil),
 		(*ConsumeRequest_Demand)(nil),
 		(*ConsumeRequest_Take)(nil),
+		(*ConsumeRequest_Unsent)(nil),
 	}
 	file_dwell_v1_messages_proto_msgTypes[11].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[13].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[16].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[21].OneofWrappers = []any{
+	file_dwell_v1_messages_proto_msgTypes[14].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[17].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[22].OneofWrappers = []any{
 		(*ConsumeResponse_Attached)(nil),
 		(*ConsumeResponse_Deliveries)(nil),
 		(*ConsumeResponse_Settled)(nil),
@@ -4678,15 +4761,15 @@ func file_dwell_v1_messages_proto_init() {
 		(*ConsumeResponse_FlowChanged)(nil),
 		(*ConsumeResponse_Pulled)(nil),
 	}
-	file_dwell_v1_messages_proto_msgTypes[33].OneofWrappers = []any{}
-	file_dwell_v1_messages_proto_msgTypes[42].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[34].OneofWrappers = []any{}
+	file_dwell_v1_messages_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_messages_proto_rawDesc), len(file_dwell_v1_messages_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use dwell_client::{
     Client, ClientOptions, ConsumeOptions, Consumer, Delivery, ExchangeSettings, Filter, NamespaceSettings, Permission,
-    PublishMessage, QueueSettings, ScheduleDefinition, Selection, Target,
+    PublishMessage, PublisherOptions, QueueSettings, ScheduleDefinition, Selection, Target,
 };
 use dwell_local_cluster::LocalNode;
 use dwell_proto::metadata;
 use dwell_proto::v1::inventory_client::InventoryClient;
 use dwell_proto::v1::messages_client::MessagesClient;
+use dwell_proto::v1::publish_stream_response::Outcome;
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{self, ErrorReason, MutationOutcome};
 use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, patient, until};
@@ -243,6 +244,60 @@ async fn a_refused_part_does_not_stop_its_producer() {
         let results = raw.publish(request).await.unwrap().into_inner().results;
         assert_eq!(results[0].outcome() == v1::PublishOutcome::Stored, sequence == 2);
     }
+}
+
+#[tokio::test]
+async fn a_message_that_would_expire_before_it_is_due_holds_up_no_other_partition() {
+    let (_cluster, shop) = start().await;
+    let expired = keyed(0).delay(HOUR).expires_at_ms(now_ms().cast_signed() + 1000);
+    let publisher = shop.publisher(PublisherOptions::default());
+    let mut confirm = publisher.publish(std::iter::once(expired).chain((1..20).map(keyed)).collect()).await.unwrap();
+
+    for (id, outcome) in confirm.outcomes().await.unwrap().into_iter().enumerate() {
+        let partition_of = |id: usize| dwell_partitions::partition_of_key(&id.to_string(), 3);
+        assert_eq!(outcome.stored().is_ok(), partition_of(id) != partition_of(0), "{id}");
+    }
+    publisher.publish_one(keyed(20)).await.unwrap();
+}
+
+#[tokio::test]
+async fn no_refusal_tells_a_stream_that_a_stored_request_has_failed() {
+    let (cluster, shop) = start().await;
+    shop.declare_queue("gone", QueueSettings::default()).await.unwrap();
+    let mut raw = MessagesClient::connect(format!("http://{}", cluster.client_addresses()[0])).await.unwrap();
+    let (mut sender, requests) = futures::channel::mpsc::unbounded();
+    let mut responses = raw.publish_stream(in_shop(requests)).await.unwrap().into_inner();
+
+    let mut exchange = async |producer_id: &str, first: u64, queues: &[&str]| {
+        for (sequence, queue) in (first..).zip(queues) {
+            let producer_id = producer_id.into();
+            let producer = v1::ProducerSequence { producer_id, sequence, close_on_error: true, ..Default::default() };
+            let message = Some(v1::Message::default());
+            let messages = vec![v1::PublishMessage { routing_key: (*queue).into(), message, ..Default::default() }];
+            let publish = Some(v1::PublishRequest { messages, producer: Some(producer) });
+            sender.start_send(v1::PublishStreamRequest { publish, ..Default::default() }).unwrap();
+        }
+
+        let mut outcomes = Vec::new();
+        for _ in queues {
+            outcomes.push(match responses.message().await.unwrap().unwrap().outcome.unwrap() {
+                Outcome::Confirmed(response) => Ok(response.results[0].outcome()),
+                Outcome::Refused(failure) => Err(failure.reason()),
+            });
+        }
+        outcomes
+    };
+
+    let stored = Ok(v1::PublishOutcome::Stored);
+    let ended = [Err(ErrorReason::QueueNotFound), Err(ErrorReason::ProducerEnded)];
+    assert_eq!(exchange("p", 1, &[QUEUE, "missing", QUEUE]).await, [stored, ended[0], ended[1]]);
+    assert_eq!(exchange("q", 1, &[QUEUE, "gone"]).await, [stored; 2]);
+
+    // This refusal cannot be foreseen, so the next request may already be on its way.
+    shop.delete_queue("gone", false, false).await.unwrap();
+    let outcomes = exchange("q", 3, &["gone", QUEUE]).await;
+    assert!(outcomes == ended || outcomes == [Ok(v1::PublishOutcome::Rejected), stored], "{outcomes:?}");
+    assert_eq!(shop.queue_counts(QUEUE).await.unwrap().ready, 2 + u64::from(outcomes[1].is_ok()));
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use super::namespace::{
     UpdateNamespace,
 };
 use super::outbox::{OutboxId, OutboxReport};
-use super::partition::{Take, TrimTopologyChanges};
+use super::partition::{ConfirmTopologyChanges, Take};
 use super::policy::{DeletePolicy, Policy, SetDefaultQueueType};
 use super::push::HoldPush;
 use super::queue::{DeclareQueue, DeleteQueue, UpdateQueue};
@@ -164,7 +164,7 @@ pub enum Command {
     #[prost(message, boxed, tag = "151")]
     ReplayTopologyChange(Box<TopologyChange>),
     #[prost(message, tag = "152")]
-    TrimTopologyChanges(TrimTopologyChanges),
+    ConfirmTopologyChanges(ConfirmTopologyChanges),
 }
 
 /// A command that partition 0 has applied, and that the other partitions repeat in the same order. It is also a row of

@@ -31,9 +31,9 @@ pub struct Take {
     pub is_idle: bool,
 }
 
-/// A command that lets partition 0 delete the topology changes that all other partitions have applied.
+/// A command that tells partition 0 which topology changes all other partitions have applied.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct TrimTopologyChanges {
+pub struct ConfirmTopologyChanges {
     /// The number of the last such change.
     #[prost(uint64, tag = "1")]
     pub through: u64,

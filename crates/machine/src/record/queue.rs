@@ -111,7 +111,7 @@ pub(crate) struct MetaRecord {
     pub topology_applied: u64,
     /// In partition 0, the number of the last change that all partitions are known to have applied.
     #[prost(uint64, tag = "152")]
-    pub topology_trimmed: u64,
+    pub topology_confirmed: u64,
 }
 
 impl MetaRecord {

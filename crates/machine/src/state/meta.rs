@@ -169,12 +169,17 @@ impl Meta {
         self.0.last_queue = self.0.last_queue.max(last_queue);
     }
 
+    /// Makes the next queue ID follow `last_queue`. The caller must know that it is unused.
+    pub fn rewind_queue_ids(&mut self, last_queue: u64) {
+        self.0.last_queue = last_queue;
+    }
+
     pub fn set_topology_applied(&mut self, number: u64) {
         self.0.topology_applied = number;
     }
 
-    pub fn set_topology_trimmed(&mut self, number: u64) {
-        self.0.topology_trimmed = number;
+    pub fn set_topology_confirmed(&mut self, number: u64) {
+        self.0.topology_confirmed = number;
     }
 
     #[inline]

@@ -119,6 +119,8 @@ pub(crate) struct UserQuotas {
     by_name: BTreeMap<Arc<str>, usize>,
     counts: Vec<[usize; RESOURCES]>,
     totals: [usize; RESOURCES],
+    /// Whether every check passes. This is set only during one command.
+    pub are_waived: bool,
 }
 
 impl UserQuotas {
@@ -135,6 +137,9 @@ impl UserQuotas {
 
     /// Checks that a user would stay within the quota if usage of `resource` increased by `more`.
     pub fn check(&self, owner: &Account, resource: Resource, more: usize) -> Result<(), Refusal> {
+        if self.are_waived {
+            return Ok(());
+        }
         let left = resource.limit().saturating_sub(self.totals[resource as usize]);
         if more > left {
             return Err(resource.limit_refusal());

@@ -105,7 +105,7 @@ pub enum Table {
     Files = 46,
     /// The objects that those files have declared, keyed by file name and object.
     FileObjects = 47,
-    /// In partition 0, the topology changes that another partition may not have applied, keyed by number.
+    /// A partition's latest topology changes, keyed by number.
     TopologyChanges = 48,
 }
 

@@ -21,7 +21,7 @@ fn the_first_partition_matches_the_recorded_files() {
         lead(0),
         declare("orders"),
         declare("others"),
-        Command::TrimTopologyChanges(TrimTopologyChanges { through: 1 }),
+        Command::ConfirmTopologyChanges(ConfirmTopologyChanges { through: 1 }),
         Command::Publish(publish),
         Command::Attach(attach),
         Command::Take(Take { consumer: 1, attachment: 7, count: 1, is_idle: true }),

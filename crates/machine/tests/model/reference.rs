@@ -379,7 +379,7 @@ impl Reference {
             // The cluster's identity does not affect queues.
             Command::Identify(_) => Ok(Reply::Done),
             Command::AdvanceIds(_) => panic!("advancing IDs is tested separately"),
-            Command::Take(_) | Command::ReplayTopologyChange(_) | Command::TrimTopologyChanges(_) => {
+            Command::Take(_) | Command::ReplayTopologyChange(_) | Command::ConfirmTopologyChanges(_) => {
                 panic!("partitions are tested separately")
             }
             Command::FireSchedules(_) => panic!("workloads have too few schedules to leave firings pending"),

@@ -10,7 +10,6 @@ use dwell_proto::v1::{self, ErrorReason, Failure};
 use tonic::Status;
 
 use super::Coordinator;
-use super::publish::check_producer;
 use crate::error::incomplete;
 use crate::key::{partition_of_key, partition_of_request, partition_of_sequence};
 use crate::split::{by_partition, check_parts};
@@ -105,11 +104,18 @@ impl Coordinator {
         Ok(v1::MutateBatchResponse { results: merged })
     }
 
-    fn divide<M: Mutation>(&self, mut request: M) -> Result<(Plan, Vec<M>), Status> {
+    fn divide<M: Mutation>(&self, request: M) -> Result<(Plan, Vec<M>), Status> {
+        let (plan, mut parts) = self.by_target(request);
+        let producer = parts.first_mut().and_then(|part| part.parts().1);
+        self.check_producer(producer, &plan.partitions)?;
+        Ok((plan, parts))
+    }
+
+    fn by_target<M: Mutation>(&self, mut request: M) -> (Plan, Vec<M>) {
         let count = self.count();
         let (target, producer) = request.parts();
-        check_producer(producer)?;
-        let whole = |partition, request| Ok((Plan { partitions: vec![partition], order: Vec::new() }, vec![request]));
+        let keyless = partition_of_request(producer, count);
+        let whole = |partition, request| (Plan { partitions: vec![partition], order: Vec::new() }, vec![request]);
 
         let sequences = match target.and_then(|target| target.by.as_mut()) {
             Some(By::MessageId(id)) => return whole(partition_of_key(id, count), request),
@@ -117,7 +123,7 @@ impl Coordinator {
                 std::mem::take(&mut list.sequences)
             }
             // Any partition can say what is wrong with it.
-            _ => return whole(partition_of_request(producer, count), request),
+            _ => return whole(keyless, request),
         };
 
         let order: Vec<usize> = sequences.iter().map(|sequence| partition_of_sequence(*sequence, count)).collect();
@@ -130,7 +136,7 @@ impl Coordinator {
             }
             part
         };
-        Ok((plan, groups.into_values().map(part_of).collect()))
+        (plan, groups.into_values().map(part_of).collect())
     }
 }
 

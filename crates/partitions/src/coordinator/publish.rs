@@ -1,169 +1,139 @@
 //! Publishes and transactions.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
-use dwell_proto::api::MessageStream;
-use dwell_proto::v1::publish_stream_response::Outcome;
 use dwell_proto::v1::{self, ErrorReason, Failure};
-use futures::stream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::Coordinator;
-use crate::error::{is_stored, is_uncertain, refusal, refuse_if};
+use crate::error::{as_stored, is_stored, is_uncertain, refusal};
 use crate::key::{keyed_by, partition_of_key, partition_of_request, partition_of_sequence};
 use crate::split::{by_partition, check_parts};
 
-/// The maximum number of producers on a stream whose later requests are being refused.
-const STOPPED_PRODUCERS_MAX: usize = 1000;
+/// A partition's answer to its part of a publish.
+pub type Answer = Result<v1::PublishResponse, Status>;
 
-/// The request with which a producer on a stream has stopped.
-#[derive(Clone, Copy)]
-struct Stop {
-    sequence: u64,
-    /// Whether the request has used up its number and closed the producer. Otherwise, it has left a gap.
-    has_ended: bool,
+/// The way in which a publish is divided.
+pub struct Division {
+    /// The partition of each message.
+    order: Vec<usize>,
+    /// The partitions that have a part, in ascending order.
+    pub partitions: Vec<usize>,
+    producer: Option<v1::ProducerSequence>,
 }
 
 impl Coordinator {
     /// Sends each message to the partition of its key, and those without a key to one partition together.
-    pub async fn publish(&self, mut request: v1::PublishRequest) -> Result<v1::PublishResponse, Status> {
-        check_producer(request.producer.as_ref())?;
-        // A producer that is closed in only some partitions could never complete a divided request.
-        request.producer.iter_mut().for_each(|producer| producer.close_on_error = false);
-
-        let keyless = partition_of_request(request.producer.as_ref(), self.count());
-        let partitions: Vec<usize> = self.partitions_of(&request.messages)?.map(|it| it.unwrap_or(keyless)).collect();
-        let first = partitions.first().copied().unwrap_or(keyless);
-        if partitions.iter().all(|partition| *partition == first) {
-            return self.call(first, request).await;
+    pub async fn publish(&self, request: v1::PublishRequest) -> Answer {
+        let division = self.divide_publish(&request)?;
+        if division.has_several_parts() {
+            // A part that is invalid has no outcome, so no retry could complete the request.
+            (self.check_publish)(&request)?;
         }
 
-        // A part that is invalid has no outcome, so no retry could complete the request.
-        (self.check_publish)(&request)?;
-        // Atomicity is lost, so a missing target must not take the other messages of its part with it.
-        request.messages.iter_mut().for_each(|message| message.independent = true);
-
-        let parts = by_partition(partitions.iter().copied().zip(request.messages));
-        let sizes: Vec<_> = parts.iter().map(|(partition, messages)| (*partition, messages.len())).collect();
-        let part_of =
-            |(partition, messages)| (partition, v1::PublishRequest { messages, producer: request.producer.clone() });
-        let answers = self.call_each(parts.into_iter().map(part_of)).await;
-        check_parts(&answers)?;
-
-        let mut results: HashMap<_, _> = HashMap::new();
-        for ((partition, size), answer) in sizes.into_iter().zip(answers) {
-            let of_part = answer.map_or_else(|refusal| vec![rejected(&refusal); size], |response| response.results);
-            results.insert(partition, of_part.into_iter());
-        }
-        let results: Option<_> = partitions.iter().map(|partition| results.get_mut(partition)?.next()).collect();
-        let results = results.ok_or_else(|| ErrorReason::Internal.status("a partition returned too few results"))?;
-        Ok(v1::PublishResponse { results })
-    }
-
-    /// Publishes the requests of a stream one at a time.
-    ///
-    /// With several in flight, one that follows a refusal could be stored in a partition that has not seen the refusal.
-    pub async fn publish_stream(
-        &self,
-        requests: MessageStream<v1::PublishStreamRequest>,
-    ) -> Result<MessageStream<v1::PublishStreamResponse>, Status> {
-        let state = (self.clone(), requests, HashMap::new());
-        Ok(MessageStream::new(stream::try_unfold(state, async |(coordinator, mut requests, mut stops)| {
-            let Some(request) = coordinator.next_request(&mut requests).await? else { return Ok(None) };
-            let outcome = match coordinator.publish_in_order(request.publish.unwrap_or_default(), &mut stops).await {
-                Ok(response) => Outcome::Confirmed(response),
-                Err(status) if is_uncertain(&status) || stops.len() > STOPPED_PRODUCERS_MAX => {
-                    return Err(ErrorReason::Unavailable.status(status.message()));
-                }
-                Err(status) => Outcome::Refused(Failure::from(&status)),
-            };
-
-            let response = v1::PublishStreamResponse { request_id: request.request_id, outcome: Some(outcome) };
-            Ok(Some((response, (coordinator, requests, stops))))
-        })))
+        let answers = self.call_each(division.parts(request)).await;
+        self.merge_publish(&division, answers).await
     }
 
     /// Executes a transaction in the one partition of its leases and keys.
     pub async fn transact(&self, request: v1::TransactRequest) -> Result<v1::TransactResponse, Status> {
-        check_producer(request.producer.as_ref())?;
         let leases = request.acks.iter().flat_map(|ack| &ack.leases);
         let mut partitions: BTreeSet<_> = leases.map(|it| partition_of_sequence(it.sequence, self.count())).collect();
-        partitions.extend(self.partitions_of(&request.messages)?.flatten());
+        partitions.extend(self.partitions_of(&request.messages)?.into_iter().flatten());
         if partitions.len() > 1 {
             let remedy = "acknowledge one message per transaction, and publish only with its key, as in `{key}id`";
             return Err(refusal("a transaction across partitions", remedy));
         }
 
         let keyless = || partition_of_request(request.producer.as_ref(), self.count());
-        self.call(partitions.pop_first().unwrap_or_else(keyless), request).await
+        let partition = partitions.pop_first().unwrap_or_else(keyless);
+        self.check_producer(request.producer.as_ref(), &[partition])?;
+        self.call(partition, request).await
     }
 
-    /// Returns the state of a producer in the partition that has seen its latest request.
-    pub async fn get_producer(&self, request: v1::GetProducerRequest) -> Result<v1::GetProducerResponse, Status> {
-        Ok(self.call_all(request).await?.into_iter().max_by_key(|known| known.next_sequence).unwrap_or_default())
+    pub(super) fn divide_publish(&self, request: &v1::PublishRequest) -> Result<Division, Status> {
+        let keyless = partition_of_request(request.producer.as_ref(), self.count());
+        let order: Vec<_> =
+            self.partitions_of(&request.messages)?.into_iter().map(|it| it.unwrap_or(keyless)).collect();
+        let mut partitions = Vec::from_iter(BTreeSet::from_iter(order.iter().copied()));
+        if partitions.is_empty() {
+            partitions.push(keyless);
+        }
+        self.check_producer(request.producer.as_ref(), &partitions)?;
+
+        // A producer that is closed in only some partitions could never complete a divided request.
+        let producer = request.producer.clone().map(|it| v1::ProducerSequence { close_on_error: false, ..it });
+        Ok(Division { order, partitions, producer })
     }
 
-    /// Publishes a request unless an earlier one of its producer has stopped it. Partitions cannot do that, because they
-    /// accept gaps.
-    async fn publish_in_order(
-        &self,
-        request: v1::PublishRequest,
-        stops: &mut HashMap<String, Stop>,
-    ) -> Result<v1::PublishResponse, Status> {
-        let Some(producer) = request.producer.clone() else { return self.publish(request).await };
-        let v1::ProducerSequence { producer_id, sequence, close_on_error, .. } = producer;
-        if let Some(stop) = stops.get(&producer_id).filter(|stop| sequence > stop.sequence) {
-            // An earlier stream may have stored this request, and then it must get its outcome.
-            let known = self.get_producer(v1::GetProducerRequest { producer_id: producer_id.clone() }).await?;
-            if sequence >= known.next_sequence {
-                return Err(stop.error(sequence));
+    /// Returns the answer to a request, given those to its parts in the order of their partitions.
+    pub(super) async fn merge_publish(&self, division: &Division, mut answers: Vec<Answer>) -> Answer {
+        if !division.has_several_parts() {
+            return answers.remove(0);
+        }
+        if check_parts(&answers).is_err_and(|status| is_uncertain(&status)) {
+            for (partition, answer) in division.partitions.iter().zip(&mut answers) {
+                if let Err(status) = answer
+                    && self.withdraw(*partition, division.producer.as_ref(), status).await
+                {
+                    *status = as_stored(status);
+                }
             }
         }
+        check_parts(&answers)?;
 
-        let result = self.publish(request).await;
-        match &result {
-            Err(status) if !is_stored(status) || close_on_error => {
-                let stop = Stop { sequence, has_ended: is_stored(status) };
-                stops.entry(producer_id).and_modify(|earlier| earlier.replace_if_filled(stop)).or_insert(stop);
-            }
-            _ if stops.get(&producer_id).is_some_and(|stop| stop.sequence == sequence) => {
-                _ = stops.remove(&producer_id)
-            }
-            _ => {}
+        let mut parts: BTreeMap<_, _> = BTreeMap::new();
+        for (partition, answer) in division.partitions.iter().zip(answers) {
+            parts.insert(partition, answer.map(|response| response.results.into_iter()));
         }
-        result
+        let result_of = |partition| match parts.get_mut(partition)? {
+            Ok(results) => results.next(),
+            Err(refusal) => Some(rejected(refusal)),
+        };
+        let results: Option<_> = division.order.iter().map(result_of).collect();
+        let results = results.ok_or_else(|| ErrorReason::Internal.status("a partition returned too few results"))?;
+        Ok(v1::PublishResponse { results })
     }
 
-    fn partitions_of(
-        &self,
-        messages: &[v1::PublishMessage],
-    ) -> Result<impl Iterator<Item = Option<usize>> + use<>, Status> {
+    /// Uses up the number of a part that no retry would store, such as one with a message that has expired on its way.
+    /// Returns whether it has done so. The request could otherwise never be completed.
+    async fn withdraw(&self, partition: usize, producer: Option<&v1::ProducerSequence>, refusal: &Status) -> bool {
+        let Some(producer) = producer.cloned() else { return !is_uncertain(refusal) };
+        // A part that was withdrawn before meets its own withdrawal.
+        let is_lasting =
+            refusal.code() == Code::InvalidArgument || Failure::from(refusal).reason() == ErrorReason::SequenceReused;
+        let withdrawal = v1::TransactRequest { producer: Some(producer), ..v1::TransactRequest::default() };
+        is_lasting && !is_stored(refusal) && self.call(partition, withdrawal).await.is_ok()
+    }
+
+    fn partitions_of(&self, messages: &[v1::PublishMessage]) -> Result<Vec<Option<usize>>, Status> {
         let partition_of = |message| Ok(keyed_by(message, "")?.map(|text| partition_of_key(text, self.count())));
-        Ok(messages.iter().map(partition_of).collect::<Result<Vec<_>, Status>>()?.into_iter())
+        messages.iter().map(partition_of).collect()
     }
 }
 
-impl Stop {
-    fn replace_if_filled(&mut self, later: Stop) {
-        if later.sequence <= self.sequence {
-            *self = later;
-        }
+impl Division {
+    pub fn has_several_parts(&self) -> bool {
+        self.partitions.len() > 1
     }
 
-    fn error(self, got: u64) -> Status {
-        let Stop { sequence, has_ended } = self;
-        if has_ended {
-            let message = format!("request {sequence} has closed the producer; continue with a new producer ID");
-            return ErrorReason::ProducerEnded.status(message);
+    /// Returns the parts of the request, each with its partition.
+    pub fn parts(&self, mut request: v1::PublishRequest) -> Vec<(usize, v1::PublishRequest)> {
+        let part_of = |messages| v1::PublishRequest { messages, producer: self.producer.clone() };
+        if let [partition] = self.partitions[..] {
+            return vec![(partition, part_of(request.messages))];
         }
-        let message = format!("the producer sent request {got}, but request {sequence} is missing; send that first");
-        Failure::new(ErrorReason::SequenceGap, message).with("expected", sequence).into()
-    }
-}
 
-/// Refuses a durable producer, whose position would have to be stored atomically with messages in several partitions.
-pub fn check_producer(producer: Option<&v1::ProducerSequence>) -> Result<(), Status> {
-    refuse_if(producer.is_some_and(|it| !it.position.is_empty()), "durable producers, which the outbox and imports use")
+        // Atomicity is lost, so a missing target must not take the other messages of its part with it.
+        request.messages.iter_mut().for_each(|message| message.independent = true);
+        let parts = by_partition(self.order.iter().copied().zip(request.messages));
+        parts.into_iter().map(|(partition, messages)| (partition, part_of(messages))).collect()
+    }
+
+    /// Returns the response that rejects every message.
+    pub fn reject_all(&self, refusal: &Status) -> v1::PublishResponse {
+        v1::PublishResponse { results: vec![rejected(refusal); self.order.len()] }
+    }
 }
 
 fn rejected(refusal: &Status) -> v1::PublishResult {

@@ -4,14 +4,14 @@ use dwell_proto::api::Operation;
 use dwell_proto::api::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_proto::peer::{SyncTopologyRequest, SyncTopologyResponse};
 use dwell_proto::v1::{self, ErrorReason};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use tonic::Status;
 
 use super::Coordinator;
 use crate::error::{incomplete, is_uncertain, refuse_if};
 
 /// A request that applications repeat whenever they start.
-pub trait Declaration: Operation {
+pub trait Declaration: Operation + Clone {
     /// Returns the name of the queue, exchange or calendar. That of a binding is its source.
     fn subject(&self) -> &str;
 }
@@ -53,20 +53,48 @@ impl Coordinator {
 
     /// Like [`Self::change_topology`], but does not wait for changes to other objects. Otherwise, one change that cannot
     /// reach a partition would keep all applications from starting.
+    ///
+    /// For the same reason, the other partitions answer a redeclaration while partition 0 is unavailable.
     pub async fn declare<D: Declaration>(&self, request: D) -> Result<D::Response, Status> {
-        let subject = request.subject().to_owned();
-        let response = self.first(request).await?;
-        self.await_declaration(subject).await?;
+        let declared = async {
+            // A restored partition 0 must not give another change a number that it has lost.
+            if self.first(SyncTopologyRequest::default()).await?.is_paused {
+                self.relay_topology().await.map_err(|status| incomplete(&status))?;
+            }
+            self.first(request.clone()).await
+        };
+        let response = match declared.await {
+            Err(status) if is_uncertain(&status) => return self.call_others(request).await.pop().ok_or(status),
+            declared => declared?,
+        };
+
+        self.await_declaration(request.subject().to_owned()).await?;
         Ok(response)
     }
 
-    /// Lists the exchanges of partition 0. A lookup of one exchange also waits until every partition has it.
-    pub async fn list_exchanges(&self, request: v1::ListExchangesRequest) -> Result<v1::ListExchangesResponse, Status> {
-        let subject = request.exact.then(|| request.prefix.clone());
+    /// Reads the topology of partition 0, and returns when all partitions have it. A client that finds a binding there
+    /// would otherwise rely on it too early.
+    pub async fn read_topology<O: Operation>(&self, request: O) -> Result<O::Response, Status> {
         let response = self.first(request).await?;
-        if let Some(subject) = subject {
-            self.await_declaration(subject).await?;
+        self.relay_topology().await?;
+        Ok(response)
+    }
+
+    /// Like [`Self::read_topology`], but a lookup of one exchange is as available as its redeclaration.
+    pub async fn list_exchanges(&self, request: v1::ListExchangesRequest) -> Result<v1::ListExchangesResponse, Status> {
+        if !request.exact {
+            return self.read_topology(request).await;
         }
+
+        let response = match self.first(request.clone()).await {
+            Err(status) if is_uncertain(&status) => {
+                let mut answers = self.call_others(request).await;
+                let is_everywhere = answers.iter().all(|answer| !answer.exchanges.is_empty());
+                return answers.pop().filter(|_| is_everywhere).ok_or(status);
+            }
+            response => response?,
+        };
+        self.await_declaration(request.prefix).await?;
         Ok(response)
     }
 
@@ -136,31 +164,34 @@ impl Coordinator {
         Ok(merged)
     }
 
-    /// Resumes all partitions after a restore, provided that they have the same topology.
+    /// Resumes all partitions after a restore, once they have the same topology.
     pub async fn resume(&self, request: v1::ResumeNamespaceRequest) -> Result<v1::ResumeNamespaceResponse, Status> {
         self.relay_topology().await?;
-        let numbers = self.call_all(SyncTopologyRequest::default()).await?;
-        if let Some(partition) = numbers.iter().position(|it| it.applied != numbers[0].applied) {
-            return Err(diverged(partition, numbers[partition].applied, numbers[0].applied));
-        }
         let answers = self.call_all(request).await?;
         Ok(v1::ResumeNamespaceResponse { resumed: answers.iter().any(|answer| answer.resumed) })
     }
 
-    /// Makes the other partitions apply the changes that partition 0 has so far. Any number of nodes can do so at once.
+    /// Makes all partitions apply the changes that have been decided so far. Any number of nodes can do so at once.
     ///
     /// # Errors
     ///
     /// Fails if a partition has not applied them. The others still have.
     pub async fn relay_topology(&self) -> Result<(), Status> {
-        let SyncTopologyResponse { trimmed, applied, .. } = self.first(SyncTopologyRequest::default()).await?;
-        if trimmed == applied {
-            return Ok(());
-        }
+        let SyncTopologyResponse { confirmed, applied, is_paused, .. } =
+            self.first(SyncTopologyRequest::default()).await?;
+        let (source, through) = match is_paused {
+            true => self.most_advanced().await?,
+            false if confirmed == applied => return Ok(()),
+            false => (0, applied),
+        };
 
-        let relays = (1..self.count()).map(|partition| self.relay_to(partition, applied));
+        let others = (0..self.count()).filter(|partition| *partition != source);
+        let relays = others.map(|partition| self.relay(source, partition, through));
         join_all(relays).await.into_iter().try_for_each(|relayed| relayed)?;
-        self.first(SyncTopologyRequest { trim_through: applied, ..SyncTopologyRequest::default() }).await.map(drop)
+        if confirmed < through {
+            self.first(SyncTopologyRequest { confirm_through: through, ..SyncTopologyRequest::default() }).await?;
+        }
+        Ok(())
     }
 
     /// Returns when every partition has the declarations of `subject` that partition 0 has so far.
@@ -174,12 +205,18 @@ impl Coordinator {
         relayed.await.map_err(|status| incomplete(&status))
     }
 
-    async fn relay_to(&self, partition: usize, through: u64) -> Result<(), Status> {
+    /// Returns the partition that has the most changes, and their number. Partitions are not restored to quite the same
+    /// moment, so that may not be partition 0.
+    async fn most_advanced(&self) -> Result<(usize, u64), Status> {
+        let numbers = self.call_all(SyncTopologyRequest::default()).await?.into_iter().map(|answer| answer.applied);
+        Ok(numbers.enumerate().max_by_key(|(_, applied)| *applied).unwrap_or_default())
+    }
+
+    async fn relay(&self, source: usize, partition: usize, through: u64) -> Result<(), Status> {
         let mut applied = self.call(partition, SyncTopologyRequest::default()).await?.applied;
         while applied < through {
             let read = SyncTopologyRequest { read_after: Some(applied), ..SyncTopologyRequest::default() };
-            // There are none if another node has relayed and trimmed them meanwhile.
-            let changes = self.first(read).await?.changes;
+            let changes = self.call(source, read).await?.changes;
             let reached =
                 self.call(partition, SyncTopologyRequest { changes, ..SyncTopologyRequest::default() }).await?;
             if reached.applied == applied {
@@ -188,6 +225,12 @@ impl Coordinator {
             applied = reached.applied;
         }
         Ok(())
+    }
+
+    /// Returns the responses of all partitions but the first, or none if any fails.
+    async fn call_others<O: Operation + Clone>(&self, request: O) -> Vec<O::Response> {
+        let calls = (1..self.count()).map(|partition| self.call(partition, request.clone()));
+        try_join_all(calls).await.unwrap_or_default()
     }
 }
 
@@ -201,7 +244,7 @@ fn check_settings(settings: &v1::QueueSettings) -> Result<(), Status> {
 
 fn diverged(partition: usize, applied: u64, expected: u64) -> Status {
     ErrorReason::BackupIncompatible.status(format!(
-        "partition {partition} has applied {applied} topology changes, but partition 0 has {expected}; restore all \
-         partitions to one time"
+        "partition {partition} has only {applied} of {expected} topology changes, and the next one is no longer stored; \
+         restore from the archive, or from a backup during which fewer changes were made"
     ))
 }

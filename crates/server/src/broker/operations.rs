@@ -90,9 +90,9 @@ operations! {
         };
         // Producer IDs are scoped to the caller.
         GetProducerRequest => producers.get_producer, Status, get_producer, |_| vec![User];
-        GetOutcomeRequest => producers.get_outcome, Status, refuse, |_| vec![User];
-        ListProducersRequest => producers.list_producers, Status, first, |_| vec![User];
-        DeleteProducerRequest => producers.delete_producer, Change, first, |request| {
+        GetOutcomeRequest => producers.get_outcome, Status, get_outcome, |_| vec![User];
+        ListProducersRequest => producers.list_producers, Status, list_producers, |_| vec![User];
+        DeleteProducerRequest => producers.delete_producer, Change, delete_producer, |request| {
             vec![if request.user.is_some() { Administrator } else { AnyChange }]
         };
         GetQueueCountsRequest => queues.get_queue_counts, Status, get_queue_counts, |it| vec![viewed(&it.queue)];
@@ -116,7 +116,7 @@ operations! {
         ImportDatesRequest => calendars.import_dates, Change, change_topology, |it| vec![Configure(&it.calendar)];
         DeleteCalendarRequest => calendars.delete_calendar, Change, change_topology, |it| vec![Configure(&it.calendar)];
         GetCalendarRequest => calendars.get_calendar, Status, get_calendar, |_| vec![Admitted];
-        ListCalendarsRequest => calendars.list_calendars, Status, first, |_| vec![Admitted];
+        ListCalendarsRequest => calendars.list_calendars, Status, read_topology, |_| vec![Admitted];
         PreviewCalendarRequest => calendars.preview_calendar, Status, first, |_| vec![Admitted];
     }
     Profile { is_multiplexed: true, ..Profile::new(Scope::Namespace, Size::Messages) } => {
@@ -161,14 +161,14 @@ operations! {
             |it| vec![if it.exact { List(&it.prefix) } else { Admitted }];
         BindRequest => exchanges.bind, Change, declare, |it| binding(it.binding.as_ref());
         UnbindRequest => exchanges.unbind, Change, change_topology, |it| binding(it.binding.as_ref());
-        ListBindingsRequest => exchanges.list_bindings, Status, first, |_| vec![Admitted];
+        ListBindingsRequest => exchanges.list_bindings, Status, read_topology, |_| vec![Admitted];
         // Only administrators may change policies, because a policy can redirect or delete any queue's messages.
         SetPolicyRequest => policies.set_policy, Change, set_policy, |_| vec![Administrator];
         DeletePolicyRequest => policies.delete_policy, Change, change_topology, |_| vec![Administrator];
         SetDefaultQueueTypeRequest => policies.set_default_queue_type, Change, change_topology, |_| vec![Administrator];
-        ListPoliciesRequest => policies.list_policies, Status, first, |_| vec![Admitted];
+        ListPoliciesRequest => policies.list_policies, Status, read_topology, |_| vec![Admitted];
         // Outboxes are scoped to the caller.
-        ReportOutboxRequest => outboxes.report_outbox, Traffic, refuse, |_| vec![AnyChange];
+        ReportOutboxRequest => outboxes.report_outbox, Traffic, first, |_| vec![AnyChange];
         ListOutboxesRequest => outboxes.list_outboxes, Status, first, |_| vec![Admitted];
         DeleteOutboxRequest => outboxes.delete_outbox, Change, first, |request| {
             vec![if request.user.is_some() { Administrator } else { AnyChange }]

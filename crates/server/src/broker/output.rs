@@ -210,7 +210,7 @@ impl<F: FnMut() -> Result<Option<Bytes>, RequestError> + Send> dwell_pools::Payl
 }
 
 /// Encodes `messages` with gRPC framing. The returned buffer has no spare capacity.
-fn encode<M: Message>(messages: &[M]) -> Bytes {
+pub fn encode<M: Message>(messages: &[M]) -> Bytes {
     let mut buffer = Vec::with_capacity(messages.iter().map(|message| PREFIX_BYTES + message.encoded_len()).sum());
     for message in messages {
         let start = buffer.len() + PREFIX_BYTES;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::types::NodeAddress;
-use dwell_partitions::Coordinator;
+use dwell_partitions::{Coordinator, Link};
+use dwell_proto::api::Payload as _;
 use dwell_proto::metadata;
 use dwell_proto::v1::ErrorReason;
 use futures::future::BoxFuture;
@@ -21,6 +22,7 @@ use super::codec;
 use super::deadline::Deadline;
 use super::scaler::peek_namespace;
 use crate::admission::per_user_limits::{Hop, PerUserLimits};
+use crate::admission::principal::Principal;
 use crate::broker::context::CallContext;
 use crate::broker::local::{Handler, LocalBroker};
 use crate::broker::operations::{Visitor, dispatch};
@@ -181,7 +183,10 @@ impl GrpcService {
             (Some(broker), _) => {
                 Executor::Local { context: admitted.context(&broker, Encoding::Protobuf, deadline), broker }
             }
-            (None, Some(count)) => Executor::Coordinator(NodeBroker::coordinator(&self.router, call, count)?),
+            (None, Some(count)) => {
+                let link = call.returns_leases().then(|| self.link(principal.clone()));
+                Executor::Coordinator(NodeBroker::coordinator(&self.router, call, count)?.with_link(link.clone()), link)
+            }
             (None, None) => return Ok(self.router.forward(admitted, requests).await),
         };
         let response = if call.scope().is_some() {
@@ -208,6 +213,12 @@ impl GrpcService {
         })
     }
 
+    /// Returns a link whose unwritten deliveries count as unread responses of `principal`.
+    fn link(&self, principal: Principal) -> Link {
+        let in_flight = self.in_flight.clone();
+        Link::new(move |bytes| in_flight.reserve_response(principal.clone(), bytes))
+    }
+
     async fn call_standard_service(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
         let Ok(response) = self.standard_services.clone().oneshot(request).await;
         Status::from_header_map(response.headers()).map_or(Ok(response), Err)
@@ -218,11 +229,9 @@ impl GrpcService {
 #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Executor {
     /// The context is an error for a call without credentials, which only a public service accepts.
-    Local {
-        broker: Arc<LocalBroker>,
-        context: Result<CallContext, Status>,
-    },
-    Coordinator(Coordinator),
+    Local { broker: Arc<LocalBroker>, context: Result<CallContext, Status> },
+    /// A call that delivers messages has a link.
+    Coordinator(Coordinator, Option<Link>),
 }
 
 /// An RPC to execute on this node. The request body is decoded once the operation type is known.
@@ -241,9 +250,12 @@ impl Visitor<BoxFuture<'static, Result<Body, Status>>> for Execution {
                 Box::pin(async move { output.await.map(codec::encode) })
             }
             Executor::Local { context: Err(status), .. } => Box::pin(std::future::ready(Err(status))),
-            Executor::Coordinator(coordinator) => Box::pin(async move {
+            Executor::Coordinator(coordinator, link) => Box::pin(async move {
                 let response = O::from_messages(requests).await?.coordinate(coordinator).await?;
-                Ok(codec::encode::<O::Response>(response.into()))
+                Ok(match link {
+                    Some(link) => codec::encode_coordinated(response.into_messages(), &link),
+                    None => codec::encode::<O::Response>(response.into()),
+                })
             }),
         }
     }

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 use super::target::Target;
 use crate::admission::memory_budget::MemoryBudget;
-use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::per_user_limits::{Hop, PerUserLimits};
 use crate::admission::principal::{Principal, set_address_header};
 use crate::auth::{Access, Caller, Login};
 use crate::broker::context::CallContext;
@@ -150,6 +150,11 @@ impl Router {
         }
         let permit = Permit { login: None, catalog: catalog.map(Arc::new), changes_users: false, is_long_lived: false };
         Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot: None })
+    }
+
+    /// Reserves memory for each of a partition's responses to `call` while it arrives.
+    pub(super) fn meter_part(&self, call: &Call, responses: Body) -> Body {
+        Body::new(self.in_flight.meter_requests(call.principal(), true, Hop::FromFollower, responses))
     }
 
     /// Returns the check that a partition would make of a publish by the user of `call`.

@@ -140,6 +140,7 @@ impl NodeBroker {
 
     /// Returns a broker that forwards this call to the leader.
     fn leader(self, admitted: Admitted) -> Arc<dyn Broker> {
+        let is_metered = matches!(self.origin, Origin::Coordinated(_)) && admitted.call.returns_leases();
         let admitted = Arc::new(admitted);
         dwell_proto::api::over_grpc(Arc::new(move |request| {
             let router = self.router.clone();
@@ -147,7 +148,10 @@ impl NodeBroker {
             let (frames, open) = cancellable(MessageStream::new(BodyStream::new(request.into_body())));
             let requests = Body::new(StreamBody::new(admitted.permit.guard_requests(frames)));
             Box::pin(async move {
-                let response = router.forward(&admitted, requests).await;
+                let mut response = router.forward(&admitted, requests).await;
+                if is_metered {
+                    response = response.map(|body| router.meter_part(&admitted.call, body));
+                }
                 Ok(response.map(|body| Body::new(StreamBody::new(holding(BodyStream::new(body), open)))))
             })
         }))

@@ -10,6 +10,15 @@ use crate::partitions::{QUEUE, hosts, keyed, shop};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_starts_while_a_partition_is_unavailable() {
+    start_without(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_starts_while_the_partition_that_decides_the_topology_is_unavailable() {
+    start_without(0).await;
+}
+
+async fn start_without(partition: usize) {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let shop = shop(&cluster.client(), NamespaceSettings::default().replicas(1)).await;
     let hosts = hosts(&cluster).await;
@@ -18,7 +27,7 @@ async fn a_consumer_starts_while_a_partition_is_unavailable() {
 
     let id = (0..).find(|id: &usize| partition_of_key(&id.to_string(), 3) == 1).unwrap();
     shop.publish_one(keyed(id)).await.unwrap();
-    hosts[2].kill().await.unwrap();
+    hosts[partition].kill().await.unwrap();
 
     declare(&channel, "tasks", &[]).await;
     assert_eq!(ready(&channel, "tasks").await.unwrap(), 1, "the queue is not known to be empty");

@@ -48,6 +48,8 @@ pub struct Consumer {
     /// The leases that the client holds in each partition that is not attached yet.
     holding: BTreeMap<usize, Vec<Lease>>,
     pub phases: Vec<Phase>,
+    /// The highest lease token that has come from each partition, on this stream or an earlier one.
+    pub last_tokens: Vec<u64>,
     /// Whether the client has received `Attached`.
     pub is_announced: bool,
     /// The request with which the client has closed or detached the consumer.
@@ -72,8 +74,11 @@ impl Consumer {
         }
         // A partition in which the client holds nothing would otherwise take it for a new process.
         attach.reconnecting |= !holding.is_empty();
+        let last_token = |partition| holding.get(&partition)?.iter().map(|lease| lease.token).max();
+        let last_tokens = (0..partitions).map(|partition| last_token(partition).unwrap_or(0)).collect();
         Consumer {
             number,
+            last_tokens,
             attach: v1::Attach { paused: true, is_pulled: true, ..attach },
             holding,
             phases: vec![Phase::Unattached; partitions],

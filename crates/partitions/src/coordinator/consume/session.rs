@@ -1,28 +1,26 @@
 //! The consumers of one coordinated stream.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 
-use dwell_proto::limits::{
-    CREDIT_MAX, EXTRA_CREDIT_MAX, LARGE_RESPONSE_BYTES, STREAM_CONSUMERS_MAX, STREAM_CREDIT_MAX,
-};
+use dwell_proto::limits::{CREDIT_MAX, EXTRA_CREDIT_MAX, STREAM_CONSUMERS_MAX, STREAM_CREDIT_MAX};
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
 use dwell_proto::v1::{self, ErrorReason, Failure};
-use prost::Message as _;
 use tokio::time::Instant;
 use tonic::Status;
 
 use super::consumer::{Consumer, Phase, fields_of};
-use super::lane::{Event, Lanes};
+use super::outgoing::{Outgoing, Source, tokens_of};
+use crate::coordinator::Coordinator;
+use crate::coordinator::lanes::Lanes;
 use crate::error::{is_uncertain, refuse_if};
 
 /// The number of leases being settled, or of responses waiting for the client, at which no more requests are read.
 const BACKLOG_MAX: usize = 10_000;
 
 pub struct Session {
-    pub lanes: Lanes,
-    /// The responses that wait for the client.
-    pub output: VecDeque<v1::ConsumeResponse>,
+    pub lanes: Lanes<v1::ConsumeRequest, v1::ConsumeResponse>,
+    pub outgoing: Outgoing,
     /// The consumers, by their number on the lanes. The client can reuse its own while a partition still answers.
     consumers: BTreeMap<u32, Consumer>,
     /// The numbers on the lanes, by the client's numbers.
@@ -34,14 +32,13 @@ pub struct Session {
     /// The error of the last consumer, which ends the stream unless another attaches.
     last_failure: Option<Failure>,
     failure: Option<Status>,
-    is_silent: bool,
 }
 
 impl Session {
-    pub fn new(lanes: Lanes) -> Session {
+    pub fn new(coordinator: &Coordinator) -> Session {
         Session {
-            lanes,
-            output: VecDeque::new(),
+            lanes: Lanes::new(coordinator.clone()),
+            outgoing: Outgoing::new(coordinator.link.clone()),
             consumers: BTreeMap::new(),
             ids: HashMap::new(),
             last_id: 0,
@@ -49,8 +46,12 @@ impl Session {
             is_half_closed: false,
             last_failure: None,
             failure: None,
-            is_silent: false,
         }
+    }
+
+    /// Drops the lanes.
+    pub fn into_outgoing(self) -> Outgoing {
+        self.outgoing
     }
 
     /// Returns the status of the stream once it must end.
@@ -65,7 +66,7 @@ impl Session {
     }
 
     pub fn may_read(&self) -> bool {
-        let has_room = self.settling < BACKLOG_MAX && self.output.len() < BACKLOG_MAX;
+        let has_room = self.settling < BACKLOG_MAX && self.outgoing.len() < BACKLOG_MAX;
         has_room && !self.is_half_closed && self.consumers.len() < 2 * STREAM_CONSUMERS_MAX
     }
 
@@ -77,7 +78,7 @@ impl Session {
         let number = request.consumer;
         let id = self.ids.get(&number).copied();
         match (request.request, id) {
-            (None | Some(Request::Take(_)), _) => {
+            (None | Some(Request::Take(_) | Request::Unsent(_)), _) => {
                 self.fail(Failure::invalid_field("request", "must not be empty").into())
             }
             (Some(Request::Attach(_)), Some(_)) => {
@@ -99,7 +100,7 @@ impl Session {
                     }
                     None => Response::Ended(v1::ConsumerEnded { failure }),
                 };
-                self.respond(number, response);
+                self.outgoing.push(number, response);
             }
         }
     }
@@ -111,11 +112,11 @@ impl Session {
         }
     }
 
-    pub fn on_event(&mut self, partition: usize, event: Event) {
+    pub fn on_event(&mut self, partition: usize, event: Result<v1::ConsumeResponse, Status>) {
         match event {
             Ok(v1::ConsumeResponse { response: Some(Response::Heartbeat(_)) | None, .. }) => {}
             Ok(v1::ConsumeResponse { response: Some(response), consumer: id }) => {
-                self.update(id, |session, consumer| session.on_response(consumer, partition, response));
+                self.update(id, |session, consumer| session.on_response(consumer, (id, partition), response));
             }
             Err(status) => {
                 let failure = Failure::from(&status);
@@ -136,8 +137,17 @@ impl Session {
                 Ok(())
             });
         }
-        if std::mem::replace(&mut self.is_silent, true) && self.output.is_empty() {
-            self.respond(0, Response::Heartbeat(v1::Heartbeat::default()));
+        if let Some(tokens) = self.outgoing.delayed() {
+            self.report_unsent(&tokens, false);
+        }
+        self.outgoing.keep_alive();
+    }
+
+    /// Keeps the deliveries that a disconnect has interrupted on a slow link from using an attempt.
+    pub async fn on_disconnect(&mut self) {
+        if let Some(tokens) = self.outgoing.interrupted() {
+            let awaited = self.report_unsent(&tokens, true);
+            self.await_ends(awaited).await;
         }
     }
 
@@ -145,17 +155,38 @@ impl Session {
     pub async fn detach_all(&mut self) {
         let mut awaited = Vec::new();
         for (id, consumer) in std::mem::take(&mut self.consumers) {
-            awaited.extend(self.abandon(id, &consumer).into_iter().map(|partition| (partition, id)));
+            awaited.extend(self.abandon(id, &consumer).into_iter().map(|partition| (id, partition)));
         }
+        self.await_ends(awaited).await;
+    }
+
+    /// Tells each partition the first token that has not reached the client, and returns the recipients. Any delivery
+    /// that still waits in a lane follows those in `tokens`.
+    fn report_unsent(&mut self, tokens: &HashMap<Source, u64>, is_disconnected: bool) -> Vec<Source> {
+        let mut reports = Vec::new();
+        for (id, consumer) in self.consumers.iter().filter(|(_, consumer)| consumer.leaving.is_none()) {
+            for partition in (0..self.lanes.count()).filter(|it| consumer.phases[*it] == Phase::Attached) {
+                let next_token = consumer.last_tokens[partition].saturating_add(1);
+                reports.push(((*id, partition), tokens.get(&(*id, partition)).copied().unwrap_or(next_token)));
+            }
+        }
+
+        for &((id, partition), first_token) in &reports {
+            self.send(partition, id, Request::Unsent(v1::Unsent { first_token, is_disconnected }));
+        }
+        reports.into_iter().map(|(source, _)| source).collect()
+    }
+
+    async fn await_ends(&mut self, mut awaited: Vec<Source>) {
         while !awaited.is_empty()
             && let Some((partition, event)) = self.lanes.next().await
         {
             match event {
                 Ok(v1::ConsumeResponse { response: Some(Response::Ended(_)), consumer }) => {
-                    awaited.retain(|it| *it != (partition, consumer));
+                    awaited.retain(|it| *it != (consumer, partition));
                 }
                 Ok(_) => {}
-                Err(_) => awaited.retain(|(of, _)| *of != partition),
+                Err(_) => awaited.retain(|(_, of)| *of != partition),
             }
         }
     }
@@ -230,7 +261,8 @@ impl Session {
         Ok(())
     }
 
-    fn on_response(&mut self, consumer: &mut Consumer, partition: usize, response: Response) -> Result<(), Failure> {
+    fn on_response(&mut self, consumer: &mut Consumer, source: Source, response: Response) -> Result<(), Failure> {
+        let (_, partition) = source;
         let number = consumer.number;
         match response {
             Response::Attached(attached) => {
@@ -240,25 +272,26 @@ impl Session {
                     consumer.pull.demand = attached.on_demand.then(|| consumer.pull.demand.unwrap_or(0));
                     // The leases in other partitions may be intact, and each of them names those that are not.
                     let resumed = attached.resumed || holds_leases;
-                    self.respond(number, Response::Attached(v1::Attached { resumed, ..attached }));
+                    self.outgoing.push(number, Response::Attached(v1::Attached { resumed, ..attached }));
                     return Ok(());
                 }
                 self.set_mode(consumer, attached.on_demand);
                 if !attached.lost.is_empty() {
                     let reason = v1::RevokeReason::TimedOut.into();
-                    self.respond(number, Response::Revoked(v1::Revoked { leases: attached.lost, reason }));
+                    self.outgoing.push(number, Response::Revoked(v1::Revoked { leases: attached.lost, reason }));
                 }
             }
             Response::Deliveries(deliveries) => {
                 consumer.pull.on_deliveries(partition, deliveries.deliveries.len() as u32);
-                if deliveries.encoded_len() > LARGE_RESPONSE_BYTES {
-                    self.respond(0, Response::Heartbeat(v1::Heartbeat { precedes_large_response: true }));
+                consumer.last_tokens[partition] =
+                    tokens_of(&deliveries).fold(consumer.last_tokens[partition], u64::max);
+                if let Err(status) = self.outgoing.push_deliveries(number, source, deliveries) {
+                    self.fail(status);
                 }
-                self.respond(number, Response::Deliveries(deliveries));
             }
             Response::Pulled(status) => consumer.pull.on_status(partition, status),
             Response::Settled(settled) => consumer.on_settled(settled),
-            Response::Revoked(_) => self.respond(number, response),
+            Response::Revoked(_) => self.outgoing.push(number, response),
             Response::FlowChanged(flow) => self.set_mode(consumer, flow.on_demand),
             Response::Ended(v1::ConsumerEnded { failure: None }) => consumer.phases[partition] = Phase::Ended,
             Response::Ended(v1::ConsumerEnded { failure: Some(failure) }) => {
@@ -296,7 +329,7 @@ impl Session {
         // Every partition reports the same change.
         if on_demand != consumer.pull.demand.is_some() {
             consumer.pull.demand = on_demand.then_some(0);
-            self.respond(consumer.number, Response::FlowChanged(v1::FlowChanged { on_demand }));
+            self.outgoing.push(consumer.number, Response::FlowChanged(v1::FlowChanged { on_demand }));
         }
     }
 
@@ -315,10 +348,10 @@ impl Session {
             consumer.outbox.extend(consumer.pull.plan(now).into_iter().map(|(to, take)| (to, Request::Take(take))));
         }
         for (partition, request) in consumer.outbox.drain(..) {
-            self.lanes.send(partition, id, request);
+            self.send(partition, id, request);
         }
         for settled in consumer.take_settled() {
-            self.respond(consumer.number, Response::Settled(settled));
+            self.outgoing.push(consumer.number, Response::Settled(settled));
         }
 
         if let Err(failure) = changed {
@@ -329,7 +362,7 @@ impl Session {
             let is_incomplete = matches!(consumer.leaving, Some(Request::Close(_))) && consumer.holds_unattached();
             let reason = "a partition is unavailable, so its messages return after the session timeout";
             let failure = is_incomplete.then(|| Failure::new(ErrorReason::Unavailable, reason));
-            self.respond(consumer.number, Response::Ended(v1::ConsumerEnded { failure }));
+            self.outgoing.push(consumer.number, Response::Ended(v1::ConsumerEnded { failure }));
         } else {
             self.settling += consumer.settling();
             self.consumers.insert(id, consumer);
@@ -342,7 +375,7 @@ impl Session {
             |phase| matches!(phase, Phase::Attaching) || phase == Phase::Attached && consumer.leaving.is_none();
         let partitions: Vec<_> = (0..self.lanes.count()).filter(|it| is_open(consumer.phases[*it])).collect();
         for partition in &partitions {
-            self.lanes.send(*partition, id, Request::Detach(v1::DetachConsumer {}));
+            self.send(*partition, id, Request::Detach(v1::DetachConsumer {}));
         }
         partitions
     }
@@ -351,12 +384,13 @@ impl Session {
         if self.consumers.is_empty() {
             self.last_failure = Some(failure.clone());
         }
-        self.respond(number, Response::Ended(v1::ConsumerEnded { failure: Some(failure) }));
+        self.outgoing.push(number, Response::Ended(v1::ConsumerEnded { failure: Some(failure) }));
     }
 
-    fn respond(&mut self, consumer: u32, response: Response) {
-        self.is_silent = false;
-        self.output.push_back(v1::ConsumeResponse { consumer, response: Some(response) });
+    /// Sends a request for the consumer with the number `id` on the lanes.
+    fn send(&mut self, partition: usize, id: u32, request: Request) {
+        // `started` is left out, because the tokens of different partitions are not ordered.
+        self.lanes.send(partition, v1::ConsumeRequest { request: Some(request), consumer: id, started: None });
     }
 
     fn all_ids(&self) -> Vec<u32> {

@@ -8,7 +8,7 @@ use dwell_consensus::group::Consistency;
 use dwell_consensus::proposer::ProposeError;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_machine::{
-    Command, Machine, Refusal, Reply, StoreError, StoreRead, TopologyChange, TrimTopologyChanges, Workload,
+    Command, ConfirmTopologyChanges, Machine, Refusal, Reply, StoreError, StoreRead, TopologyChange, Workload,
 };
 use dwell_proto::v1::ErrorReason;
 use dwell_proto::{peer, v1};
@@ -55,13 +55,13 @@ impl PartitionsHandler {
         request: peer::SyncTopologyRequest,
     ) -> Result<peer::SyncTopologyResponse, RequestError> {
         self.check_partition()?;
-        let peer::SyncTopologyRequest { changes, read_after, trim_through, subject } = request;
+        let peer::SyncTopologyRequest { changes, read_after, confirm_through, subject } = request;
         let replay = |change| TopologyChange::decode(change).map(|it| Command::ReplayTopologyChange(Box::new(it)));
         let commands: Result<Vec<_>, _> = changes.into_iter().map(replay).collect();
         let mut commands =
             commands.map_err(|error| ErrorReason::Internal.status(format!("bad topology change: {error}")))?;
-        if trim_through > 0 {
-            commands.push(Command::TrimTopologyChanges(TrimTopologyChanges { through: trim_through }));
+        if confirm_through > 0 {
+            commands.push(Command::ConfirmTopologyChanges(ConfirmTopologyChanges { through: confirm_through }));
         }
 
         let mut replies = Vec::new();
@@ -75,10 +75,17 @@ impl PartitionsHandler {
         }
 
         let read = self.executor.group().reads().read_rows(Consistency::Linearizable, move |machine, store| {
-            let (trimmed, applied) = machine.topology_numbers();
+            let (confirmed, applied) = machine.topology_numbers();
+            let is_paused = machine.is_paused();
             let changes = read_after.map_or(Ok(Vec::new()), |after| page(machine, store, after))?;
             let is_subject_pending = subject.map_or(Ok(false), |subject| is_pending(machine, store, &subject))?;
-            Ok::<_, StoreError>(peer::SyncTopologyResponse { applied, trimmed, changes, is_subject_pending })
+            Ok::<_, StoreError>(peer::SyncTopologyResponse {
+                applied,
+                confirmed,
+                changes,
+                is_subject_pending,
+                is_paused,
+            })
         });
         Ok(read.await??)
     }
@@ -145,10 +152,10 @@ impl PartitionsHandler {
     }
 }
 
-/// Returns whether partition 0 still stores a declaration of `subject`.
+/// Returns whether a declaration of `subject` may not have reached every partition.
 fn is_pending(machine: &Machine, store: &impl StoreRead, subject: &str) -> Result<bool, StoreError> {
-    let (trimmed, applied) = machine.topology_numbers();
-    for number in (trimmed + 1..=applied).rev() {
+    let (confirmed, applied) = machine.topology_numbers();
+    for number in (confirmed + 1..=applied).rev() {
         let command = machine.topology_change(store, number)?.and_then(|change| change.command);
         if command.is_some_and(|command| subject_of(&command) == Some(subject)) {
             return Ok(true);

@@ -71,7 +71,7 @@ fn as_consume(bytes: Bytes) -> Result<Option<Command>, Refused> {
             demand(given)?;
             None
         }
-        Some(Request::Take(_) | Request::Close(_) | Request::Detach(_)) | None => None,
+        Some(Request::Take(_) | Request::Unsent(_) | Request::Close(_) | Request::Detach(_)) | None => None,
     })
 }
 

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use dwell_consensus::group::Consistency;
 use dwell_consensus::proposer::Batching;
 use dwell_machine::{Command, Delivery, Extend, Lease};
+use dwell_proto::v1;
 use futures::future::FutureExt as _;
 use rustc_hash::FxHashMap;
 
+use super::attachment::DetachReason;
+use super::consumer::Phase;
 use super::{ConsumerStream, Done};
 
 /// A delivery that has not reached its client.
@@ -38,12 +42,31 @@ impl ConsumerStream {
             }
         }
         for (number, leases) in leases {
-            let Some(queue) = self.consumers.get(&number).map(|consumer| consumer.queue.clone()) else { continue };
-            let command = Command::Extend(Extend { queue, leases, lease_timeout_ms: 0 });
-            let pending = self.handler.executor.group().proposer.submit(command, Batching::Immediate).await;
-            // After a failure, the leases time out as usual.
-            self.pending.push(pending.wait().map(|_| Done::Extended).boxed());
+            self.restart_timeouts(number, leases).await;
         }
+    }
+
+    /// Does for a coordinator's link to its client what this stream does for its own.
+    pub(super) async fn on_unsent(&mut self, number: u32, v1::Unsent { first_token, is_disconnected }: v1::Unsent) {
+        if is_disconnected {
+            return self.leave(number, DetachReason::Broken { started: None, unsent: first_token });
+        }
+
+        let Some(&Phase::Attached { consumer }) = self.consumers.get(&number).map(|it| &it.phase) else { return };
+        let group = self.handler.executor.group();
+        let leases =
+            group.read(Consistency::Stale, move |machine| machine.expiring_leases(consumer, first_token)).await;
+        if let Some(leases) = leases.ok().filter(|leases| !leases.is_empty()) {
+            self.restart_timeouts(number, leases).await;
+        }
+    }
+
+    async fn restart_timeouts(&mut self, number: u32, leases: Vec<Lease>) {
+        let Some(queue) = self.consumers.get(&number).map(|consumer| consumer.queue.clone()) else { return };
+        let command = Command::Extend(Extend { queue, leases, lease_timeout_ms: 0 });
+        let pending = self.handler.executor.group().proposer.submit(command, Batching::Immediate).await;
+        // After a failure, the leases time out as usual.
+        self.pending.push(pending.wait().map(|_| Done::Extended).boxed());
     }
 
     /// Returns the token of each attachment's first unsent delivery, if a disconnect has interrupted a slow transfer.

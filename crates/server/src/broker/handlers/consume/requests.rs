@@ -67,10 +67,13 @@ impl ConsumerStream {
             Some(ConsumerRequest::Extend(extend)) => self.extend(number, extend).await,
             Some(ConsumerRequest::Credit(credit)) => self.set_credit(number, credit).await,
             Some(ConsumerRequest::Demand(demand)) => self.demand(number, demand),
-            Some(ConsumerRequest::Take(_)) if self.handler.namespace.partition().is_none() => {
-                return Err(refused("take", "is used only between nodes"));
+            Some(ConsumerRequest::Take(_) | ConsumerRequest::Unsent(_))
+                if self.handler.namespace.partition().is_none() =>
+            {
+                return Err(refused("request", "is used only between nodes"));
             }
             Some(ConsumerRequest::Take(take)) => self.take(number, take).await,
+            Some(ConsumerRequest::Unsent(unsent)) => Box::pin(self.on_unsent(number, unsent)).await,
             Some(ConsumerRequest::Close(_)) => self.leave(number, DetachReason::Closed),
             Some(ConsumerRequest::Detach(_)) => self.leave(number, DetachReason::Graceful),
             None => return Err(refused("request", "must not be empty")),

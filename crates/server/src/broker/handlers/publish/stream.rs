@@ -22,6 +22,7 @@ use crate::admission::principal::fairness_key;
 use crate::audit::CallAudit;
 use crate::broker::context::CallContext;
 use crate::broker::error::{RequestError, redirected};
+use crate::broker::executor::accepted_from_durable;
 use crate::broker::full_queue;
 use crate::status::{failure_of, unavailable};
 
@@ -124,6 +125,8 @@ impl PublishHandler {
                         Ok((confirm, bytes)) => (Either::Left(confirm), self.admission.throttle_delay(bytes)),
                         Err(status) => {
                             audit.fail(&status);
+                            // A partition accepts gaps, so the later requests would overtake this one.
+                            open = self.namespace.partition().is_none();
                             let pause = self.in_flight.cpu_scheduler().refused(fairness_key(), took);
                             (Either::Right(std::future::ready(Ok(refused(request_id, status)))), pause)
                         }
@@ -187,8 +190,10 @@ impl PublishHandler {
         let confirm = async move {
             let reply: Result<Reply, ProposeError> = pending.wait().await;
             drop(in_flight);
-            let results =
-                publish_results(&namespace, &routing_keys, reply.map_err(RequestError::from)?, &metrics, &audit);
+            let reply = reply.map_err(RequestError::from)?;
+            // A coordinator can complete a divided request only if it knows which refusals are final.
+            let reply = if namespace.partition().is_some() { accepted_from_durable(reply) } else { Ok(reply) };
+            let results = reply.and_then(|reply| publish_results(&namespace, &routing_keys, reply, &metrics, &audit));
             let results = results.map_err(Status::from).inspect_err(|status| audit.fail(status));
             if let Some(publishing) = publishing {
                 publishing.answered(results.as_deref());
