@@ -61,7 +61,7 @@ pub async fn create(
         reported_at: Instant::now(),
     };
     let copied = match only {
-        Some(name) => transfer.copy(name, node).await.map(|base| vec![base]),
+        Some(name) => transfer.copy_namespace(name, node).await,
         None => transfer.copy_all(node).await,
     };
     let bases = match copied {
@@ -145,7 +145,16 @@ impl Transfer<'_> {
         Ok(bases)
     }
 
-    /// Copies a namespace, with up to [`ATTEMPTS`] attempts.
+    /// Copies a namespace, or each of its partitions.
+    async fn copy_namespace(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Vec<Base>> {
+        let mut bases = Vec::new();
+        for group in self.cluster.groups_of(name).await? {
+            bases.push(self.copy(&group.name, node).await?);
+        }
+        Ok(bases)
+    }
+
+    /// Copies a Raft group, with up to [`ATTEMPTS`] attempts.
     async fn copy(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Base> {
         for _ in 1..ATTEMPTS {
             match self.copy_once(name, node).await {

@@ -81,7 +81,7 @@ fn expired(manifests: &[(Listed, Backup)], retention: Retention) -> Vec<Listed> 
     let mut counts = BTreeMap::new();
     let mut expired = Vec::new();
     for (listed, backup) in manifests.iter().rev() {
-        let only_namespace = backup.root().filter(|_| backup.is_partial).map(|base| &base.namespace);
+        let only_namespace = backup.root().filter(|_| backup.is_partial).map(|base| base.whole_namespace());
         let count = counts.entry((backup.cluster_id, only_namespace)).or_insert(0);
         *count += 1;
         let age = listed.written.elapsed().unwrap_or_default();

@@ -159,6 +159,14 @@ pub enum Error {
         /// The name of the namespace.
         namespace: String,
     },
+    /// A backup of one partitioned namespace cannot start a cluster, whose `default` has no partitions.
+    #[error(
+        "the backup has only the partitioned namespace `{namespace}`; start a cluster, and use `dwell namespace restore`"
+    )]
+    Partitioned {
+        /// The name of the namespace.
+        namespace: String,
+    },
     /// The repository has nothing to restore.
     #[error("{location} has no complete backup and no archive")]
     Empty {

@@ -54,6 +54,28 @@ impl Plan {
         }
     }
 
+    /// Returns the plans for the partitions of the root's namespace. Their groups are numbered consecutively.
+    pub(crate) async fn partitions(&self) -> Result<Vec<GroupPlan>> {
+        let mut plans = vec![self.root.clone()];
+        loop {
+            let group_id = self.root.base.group_id + plans.len() as u64;
+            let namespace = format!("{}#{}", self.root.base.whole_namespace(), plans.len());
+            let base = match &self.source {
+                Source::Backup(backup) => backup.bases.iter().find(|base| base.group_id == group_id).cloned(),
+                Source::Archive(_) => oldest_base(&self.objects, group_id).await?,
+            };
+
+            if base.is_some_and(|base| base.namespace == namespace) {
+                plans.push(self.group(group_id).await?.ok_or(Error::NoNamespace { namespace })?);
+            } else if plans.len() == 1 {
+                return Err(Error::NoNamespace { namespace });
+            } else {
+                // Only the data says how many partitions there are, so the cluster checks that none is missing.
+                return Ok(plans);
+            }
+        }
+    }
+
     /// Returns the [ID](crate::Archive::id) of the repository's archive, if it has one.
     pub async fn archive_id(&self) -> Result<Option<u64>> {
         Ok(optional(self.objects.read::<StoredClaim>(names::CLAIM).await)?.map(|claim| claim.archive_id))
@@ -83,6 +105,9 @@ pub(crate) async fn plan(objects: &Objects, target: &Target, namespace: Option<&
     };
     let location = objects.location.to_string();
     match (plan, target, namespace) {
+        (Some(plan), _, None) if plan.root.base.whole_namespace() != plan.root.base.namespace => {
+            Err(Error::Partitioned { namespace: plan.root.base.whole_namespace().to_owned() })
+        }
         (Some(plan), ..) => Ok(plan),
         (None, Target::Time(_), _) if objects.written(names::CLAIM).await?.is_none() => {
             Err(Error::NoArchive { location })
@@ -133,7 +158,7 @@ fn supersedes(backup: &Plan, archived: &Plan) -> bool {
 
 fn from_backup(objects: &Objects, backup: Backup, namespace: Option<&str>) -> Option<Plan> {
     let base = match namespace {
-        Some(namespace) => backup.bases.iter().find(|base| base.namespace == namespace)?,
+        Some(namespace) => backup.bases.iter().find(|base| base.is_first_of(namespace))?,
         None => backup.root()?,
     };
     Some(Plan {
@@ -167,19 +192,22 @@ async fn from_archive(objects: &Objects, until_ms: Option<u64>, namespace: Optio
 async fn find_group(objects: &Objects, namespace: &str, until_ms: Option<u64>) -> Result<Option<u64>> {
     let mut groups = objects.numbered_folders(names::GROUPS).await?;
     groups.reverse();
-    let mut oldest_bases = objects.prefetch(groups, |objects, group_id| async move {
-        match history::by_index(&objects, &names::bases(group_id)).await?.pop_first() {
-            Some((_, listed)) => Ok(Some(objects.read::<ArchivedBase>(&listed.name).await?.base)),
-            None => Ok(None),
-        }
-    });
+    let mut oldest_bases =
+        objects.prefetch(groups, |objects, group_id| async move { oldest_base(&objects, group_id).await });
     let mut found = None;
     while let Some(base) = oldest_bases.try_next().await? {
-        let Some(base) = base.filter(|base| base.namespace == namespace) else { continue };
+        let Some(base) = base.filter(|base| base.is_first_of(namespace)) else { continue };
         found = Some(base.group_id);
         if until_ms.is_none_or(|until_ms| base.time_ms <= until_ms) {
             break;
         }
     }
     Ok(found)
+}
+
+async fn oldest_base(objects: &Objects, group_id: u64) -> Result<Option<Base>> {
+    match history::by_index(objects, &names::bases(group_id)).await?.pop_first() {
+        Some((_, listed)) => Ok(Some(objects.read::<ArchivedBase>(&listed.name).await?.base)),
+        None => Ok(None),
+    }
 }

@@ -101,6 +101,18 @@ impl Backup {
     }
 }
 
+impl Base {
+    /// Returns the name of the namespace. That of a partition's base is followed by `#` and the index.
+    pub fn whole_namespace(&self) -> &str {
+        self.namespace.split_once('#').map_or(&self.namespace, |(name, _)| name)
+    }
+
+    /// Returns whether this is the base of the group `name`, or of the first partition of the namespace `name`.
+    pub(crate) fn is_first_of(&self, name: &str) -> bool {
+        matches!(self.namespace.strip_prefix(name), Some("" | "#0"))
+    }
+}
+
 /// Consecutive committed log entries.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Segment {

@@ -144,9 +144,11 @@ impl Repository {
         plan::plan(&self.objects, target, None).await
     }
 
-    /// Plans the restore of the namespace that had `name` at `target`, even if it has since been deleted.
-    pub async fn plan_namespace(&self, target: &Target, name: &str) -> Result<GroupPlan> {
-        Ok(plan::plan(&self.objects, target, Some(name)).await?.root)
+    /// Plans the restore of the namespace that had `name` at `target`, even if it has since been deleted. Returns one
+    /// plan, or one for each partition.
+    pub async fn plan_namespace(&self, target: &Target, name: &str) -> Result<Vec<GroupPlan>> {
+        let plan = plan::plan(&self.objects, target, Some(name)).await?;
+        if plan.root.base.namespace == name { Ok(vec![plan.root]) } else { plan.partitions().await }
     }
 
     /// Returns the cluster that has claimed the archive, if any, even if that archive has been deleted.

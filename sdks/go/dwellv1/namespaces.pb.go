@@ -516,6 +516,7 @@ type RestoreNamespaceRequest struct {
 	//	*RestoreNamespaceRequest_Entry
 	//	*RestoreNamespaceRequest_Prefix
 	//	*RestoreNamespaceRequest_End
+	//	*RestoreNamespaceRequest_NextPartition
 	Part          isRestoreNamespaceRequest_Part `protobuf_oneof:"part"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -603,6 +604,15 @@ func (x *RestoreNamespaceRequest) GetEnd() *RestoreEnd {
 	return nil
 }
 
+func (x *RestoreNamespaceRequest) GetNextPartition() *RestorePoint {
+	if x != nil {
+		if x, ok := x.Part.(*RestoreNamespaceRequest_NextPartition); ok {
+			return x.NextPartition
+		}
+	}
+	return nil
+}
+
 type isRestoreNamespaceRequest_Part interface {
 	isRestoreNamespaceRequest_Part()
 }
@@ -632,6 +642,12 @@ type RestoreNamespaceRequest_End struct {
 	End *RestoreEnd `protobuf:"bytes,6,opt,name=end,proto3,oneof"`
 }
 
+type RestoreNamespaceRequest_NextPartition struct {
+	// The point of the next partition, whose chunks and entries follow. `begin` has that of partition 0, and the number
+	// of partitions, which must be that of the backup.
+	NextPartition *RestorePoint `protobuf:"bytes,7,opt,name=next_partition,json=nextPartition,proto3,oneof"`
+}
+
 func (*RestoreNamespaceRequest_Begin) isRestoreNamespaceRequest_Part() {}
 
 func (*RestoreNamespaceRequest_Chunk) isRestoreNamespaceRequest_Part() {}
@@ -641,6 +657,8 @@ func (*RestoreNamespaceRequest_Entry) isRestoreNamespaceRequest_Part() {}
 func (*RestoreNamespaceRequest_Prefix) isRestoreNamespaceRequest_Part() {}
 
 func (*RestoreNamespaceRequest_End) isRestoreNamespaceRequest_Part() {}
+
+func (*RestoreNamespaceRequest_NextPartition) isRestoreNamespaceRequest_Part() {}
 
 // The first message in a `Namespaces.RestoreNamespace` stream.
 type RestoreBegin struct {
@@ -1830,13 +1848,14 @@ const file_dwell_v1_namespaces_proto_rawDesc = "" +
 	"partitions\"f\n" +
 	"\x17CreateNamespaceResponse\x121\n" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.dwell.v1.NamespaceR\tnamespace\x12\x18\n" +
-	"\acreated\x18\x02 \x01(\bR\acreated\"\xcb\x01\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"\x8c\x02\n" +
 	"\x17RestoreNamespaceRequest\x12.\n" +
 	"\x05begin\x18\x01 \x01(\v2\x16.dwell.v1.RestoreBeginH\x00R\x05begin\x12\x16\n" +
 	"\x05chunk\x18\x03 \x01(\fH\x00R\x05chunk\x12\x16\n" +
 	"\x05entry\x18\x04 \x01(\fH\x00R\x05entry\x12\x18\n" +
 	"\x06prefix\x18\x05 \x01(\fH\x00R\x06prefix\x12(\n" +
-	"\x03end\x18\x06 \x01(\v2\x14.dwell.v1.RestoreEndH\x00R\x03endB\x06\n" +
+	"\x03end\x18\x06 \x01(\v2\x14.dwell.v1.RestoreEndH\x00R\x03end\x12?\n" +
+	"\x0enext_partition\x18\a \x01(\v2\x16.dwell.v1.RestorePointH\x00R\rnextPartitionB\x06\n" +
 	"\x04partJ\x04\b\x02\x10\x03\"\x82\x01\n" +
 	"\fRestoreBegin\x12>\n" +
 	"\tnamespace\x18\x01 \x01(\v2 .dwell.v1.CreateNamespaceRequestR\tnamespace\x12,\n" +
@@ -1976,39 +1995,40 @@ var file_dwell_v1_namespaces_proto_depIdxs = []int32{
 	1,  // 3: dwell.v1.CreateNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
 	6,  // 4: dwell.v1.RestoreNamespaceRequest.begin:type_name -> dwell.v1.RestoreBegin
 	8,  // 5: dwell.v1.RestoreNamespaceRequest.end:type_name -> dwell.v1.RestoreEnd
-	3,  // 6: dwell.v1.RestoreBegin.namespace:type_name -> dwell.v1.CreateNamespaceRequest
-	7,  // 7: dwell.v1.RestoreBegin.point:type_name -> dwell.v1.RestorePoint
-	1,  // 8: dwell.v1.UpdateNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
-	1,  // 9: dwell.v1.DescribeNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
-	1,  // 10: dwell.v1.ListNamespacesResponse.namespaces:type_name -> dwell.v1.Namespace
-	17, // 11: dwell.v1.GetPauseStatusResponse.pause:type_name -> dwell.v1.PauseStatus
-	26, // 12: dwell.v1.GetPlacementResponse.nodes:type_name -> dwell.v1.PlacedNode
-	2,  // 13: dwell.v1.GetPlacementResponse.moves:type_name -> dwell.v1.Move
-	3,  // 14: dwell.v1.Namespaces.CreateNamespace:input_type -> dwell.v1.CreateNamespaceRequest
-	5,  // 15: dwell.v1.Namespaces.RestoreNamespace:input_type -> dwell.v1.RestoreNamespaceRequest
-	9,  // 16: dwell.v1.Namespaces.UpdateNamespace:input_type -> dwell.v1.UpdateNamespaceRequest
-	11, // 17: dwell.v1.Namespaces.DeleteNamespace:input_type -> dwell.v1.DeleteNamespaceRequest
-	13, // 18: dwell.v1.Namespaces.DescribeNamespace:input_type -> dwell.v1.DescribeNamespaceRequest
-	15, // 19: dwell.v1.Namespaces.ListNamespaces:input_type -> dwell.v1.ListNamespacesRequest
-	18, // 20: dwell.v1.Namespaces.GetPauseStatus:input_type -> dwell.v1.GetPauseStatusRequest
-	20, // 21: dwell.v1.Namespaces.ResumeNamespace:input_type -> dwell.v1.ResumeNamespaceRequest
-	22, // 22: dwell.v1.Namespaces.DrainNode:input_type -> dwell.v1.DrainNodeRequest
-	24, // 23: dwell.v1.Namespaces.GetPlacement:input_type -> dwell.v1.GetPlacementRequest
-	4,  // 24: dwell.v1.Namespaces.CreateNamespace:output_type -> dwell.v1.CreateNamespaceResponse
-	4,  // 25: dwell.v1.Namespaces.RestoreNamespace:output_type -> dwell.v1.CreateNamespaceResponse
-	10, // 26: dwell.v1.Namespaces.UpdateNamespace:output_type -> dwell.v1.UpdateNamespaceResponse
-	12, // 27: dwell.v1.Namespaces.DeleteNamespace:output_type -> dwell.v1.DeleteNamespaceResponse
-	14, // 28: dwell.v1.Namespaces.DescribeNamespace:output_type -> dwell.v1.DescribeNamespaceResponse
-	16, // 29: dwell.v1.Namespaces.ListNamespaces:output_type -> dwell.v1.ListNamespacesResponse
-	19, // 30: dwell.v1.Namespaces.GetPauseStatus:output_type -> dwell.v1.GetPauseStatusResponse
-	21, // 31: dwell.v1.Namespaces.ResumeNamespace:output_type -> dwell.v1.ResumeNamespaceResponse
-	23, // 32: dwell.v1.Namespaces.DrainNode:output_type -> dwell.v1.DrainNodeResponse
-	25, // 33: dwell.v1.Namespaces.GetPlacement:output_type -> dwell.v1.GetPlacementResponse
-	24, // [24:34] is the sub-list for method output_type
-	14, // [14:24] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	7,  // 6: dwell.v1.RestoreNamespaceRequest.next_partition:type_name -> dwell.v1.RestorePoint
+	3,  // 7: dwell.v1.RestoreBegin.namespace:type_name -> dwell.v1.CreateNamespaceRequest
+	7,  // 8: dwell.v1.RestoreBegin.point:type_name -> dwell.v1.RestorePoint
+	1,  // 9: dwell.v1.UpdateNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
+	1,  // 10: dwell.v1.DescribeNamespaceResponse.namespace:type_name -> dwell.v1.Namespace
+	1,  // 11: dwell.v1.ListNamespacesResponse.namespaces:type_name -> dwell.v1.Namespace
+	17, // 12: dwell.v1.GetPauseStatusResponse.pause:type_name -> dwell.v1.PauseStatus
+	26, // 13: dwell.v1.GetPlacementResponse.nodes:type_name -> dwell.v1.PlacedNode
+	2,  // 14: dwell.v1.GetPlacementResponse.moves:type_name -> dwell.v1.Move
+	3,  // 15: dwell.v1.Namespaces.CreateNamespace:input_type -> dwell.v1.CreateNamespaceRequest
+	5,  // 16: dwell.v1.Namespaces.RestoreNamespace:input_type -> dwell.v1.RestoreNamespaceRequest
+	9,  // 17: dwell.v1.Namespaces.UpdateNamespace:input_type -> dwell.v1.UpdateNamespaceRequest
+	11, // 18: dwell.v1.Namespaces.DeleteNamespace:input_type -> dwell.v1.DeleteNamespaceRequest
+	13, // 19: dwell.v1.Namespaces.DescribeNamespace:input_type -> dwell.v1.DescribeNamespaceRequest
+	15, // 20: dwell.v1.Namespaces.ListNamespaces:input_type -> dwell.v1.ListNamespacesRequest
+	18, // 21: dwell.v1.Namespaces.GetPauseStatus:input_type -> dwell.v1.GetPauseStatusRequest
+	20, // 22: dwell.v1.Namespaces.ResumeNamespace:input_type -> dwell.v1.ResumeNamespaceRequest
+	22, // 23: dwell.v1.Namespaces.DrainNode:input_type -> dwell.v1.DrainNodeRequest
+	24, // 24: dwell.v1.Namespaces.GetPlacement:input_type -> dwell.v1.GetPlacementRequest
+	4,  // 25: dwell.v1.Namespaces.CreateNamespace:output_type -> dwell.v1.CreateNamespaceResponse
+	4,  // 26: dwell.v1.Namespaces.RestoreNamespace:output_type -> dwell.v1.CreateNamespaceResponse
+	10, // 27: dwell.v1.Namespaces.UpdateNamespace:output_type -> dwell.v1.UpdateNamespaceResponse
+	12, // 28: dwell.v1.Namespaces.DeleteNamespace:output_type -> dwell.v1.DeleteNamespaceResponse
+	14, // 29: dwell.v1.Namespaces.DescribeNamespace:output_type -> dwell.v1.DescribeNamespaceResponse
+	16, // 30: dwell.v1.Namespaces.ListNamespaces:output_type -> dwell.v1.ListNamespacesResponse
+	19, // 31: dwell.v1.Namespaces.GetPauseStatus:output_type -> dwell.v1.GetPauseStatusResponse
+	21, // 32: dwell.v1.Namespaces.ResumeNamespace:output_type -> dwell.v1.ResumeNamespaceResponse
+	23, // 33: dwell.v1.Namespaces.DrainNode:output_type -> dwell.v1.DrainNodeResponse
+	25, // 34: dwell.v1.Namespaces.GetPlacement:output_type -> dwell.v1.GetPlacementResponse
+	25, // [25:35] is the sub-list for method output_type
+	15, // [15:25] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_namespaces_proto_init() }
@@ -2024,6 +2044,7 @@ func file_dwell_v1_namespaces_proto_init() {
 		(*RestoreNamespaceRequest_Entry)(nil),
 		(*RestoreNamespaceRequest_Prefix)(nil),
 		(*RestoreNamespaceRequest_End)(nil),
+		(*RestoreNamespaceRequest_NextPartition)(nil),
 	}
 	file_dwell_v1_namespaces_proto_msgTypes[7].OneofWrappers = []any{}
 	file_dwell_v1_namespaces_proto_msgTypes[9].OneofWrappers = []any{}

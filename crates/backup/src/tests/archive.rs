@@ -323,7 +323,7 @@ async fn a_deleted_namespace_can_be_restored_until_its_retention_ends() {
     report(&archive, 7, 75).await;
     archive.prune_deleted(2, DAY).await.unwrap();
     for (target, group_id) in [(Target::Time(20), 2), (Target::Latest, 3)] {
-        assert_eq!(repository.plan_namespace(&target, "shop").await.unwrap().base.group_id, group_id);
+        assert_eq!(repository.plan_namespace(&target, "shop").await.unwrap()[0].base.group_id, group_id);
     }
     archive.prune_deleted(2, Duration::ZERO).await.unwrap();
     assert_eq!(archive.groups().await.unwrap(), [3]);

@@ -26,6 +26,8 @@ pub enum RestorePart {
     Chunk(Bytes),
     /// The next archived log entry.
     Entry(Bytes),
+    /// The point of the next partition, whose data follows.
+    NextPartition(v1::RestorePoint),
     /// The end marker. The cluster discards an upload that lacks it.
     End,
 }
@@ -36,6 +38,7 @@ impl RestorePart {
         let (mut data, last): (Bytes, fn(Bytes) -> Part) = match self {
             RestorePart::Chunk(data) => (data, Part::Chunk),
             RestorePart::Entry(data) => (data, Part::Entry),
+            RestorePart::NextPartition(point) => return vec![Part::NextPartition(point)],
             RestorePart::End => return vec![Part::End(v1::RestoreEnd {})],
         };
         let mut parts = Vec::new();

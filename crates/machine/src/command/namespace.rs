@@ -59,7 +59,7 @@ pub struct CreateNamespace {
     /// The ID of the restored data that the namespace starts with, or 0 to start empty.
     ///
     /// If this is set, the node that holds the restored data must be the only bootstrap node. If the namespace already
-    /// exists, it must have the same `origin`.
+    /// exists, it must have the same `origin`. The data of partition `p` has the ID `origin + p`.
     #[prost(fixed64, tag = "6")]
     pub origin: u64,
     /// The user who gets all permissions in the new namespace. Ignored if the namespace already exists, or if this is

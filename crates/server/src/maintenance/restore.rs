@@ -4,6 +4,8 @@
 //! added to the catalog with that origin and with this node as its only initial node. This node's [replica
 //! manager](crate::hosting) starts a replica from the restored store, and the other replicas are added afterward.
 //!
+//! The partitions of a namespace are restored one after another, under consecutive origins.
+//!
 //! # Correctness
 //!
 //! The restored store is durable before the catalog refers to it, so a restored namespace never starts empty. An unused
@@ -23,7 +25,7 @@ use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
 use dwell_consensus::raft::codec::{COUNT_MAX, CodecError};
 use dwell_consensus::runtime::blocking;
 use dwell_consensus::types::{NodeAddress, NodeId};
-use dwell_machine::{Command, Identify, Machine, PauseStatus, StoreError, bootstrap_namespace};
+use dwell_machine::{Command, Identify, Machine, Partition, PauseStatus, StoreError, bootstrap_namespace};
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::v1::{self, RestorePoint};
 use dwell_storage::corruption::CorruptionSignal;
@@ -61,6 +63,14 @@ pub enum NamespaceRestoreError {
     /// The namespace already exists. A restore never overwrites data.
     #[error("namespace `{0}` already exists; restore under a different name")]
     Exists(String),
+    /// The data is that of another partition, or of a namespace with another number of partitions.
+    #[error("expected partition {} of {}, but the data is that of partition {} of {}; is a partition missing from the repository?", .expected.index, .expected.count, .found.index, .found.count)]
+    WrongPartition {
+        /// The partition that the upload has come to.
+        expected: Partition,
+        /// The partition that the data belongs to.
+        found: Partition,
+    },
     /// A chunk or log entry exceeds the size limit.
     #[error("a chunk or log entry must be at most {ITEM_BYTES_MAX} bytes")]
     TooLarge,
@@ -125,12 +135,13 @@ pub struct PendingRestore {
     replay: Box<Replay>,
     prefix: Spool,
     recovery_point_ms: u64,
+    partition: Option<Partition>,
     guard: RestoreGuard,
 }
 
 /// A guard that protects a restore's files from deletion while the restore is in progress.
 pub struct RestoreGuard {
-    /// The random ID that identifies the restored state store on disk.
+    /// The random ID that identifies the restored state store on disk, or that of the first partition.
     pub origin: u64,
     is_completed: bool,
     restorer: Restorer,
@@ -138,6 +149,26 @@ pub struct RestoreGuard {
 }
 
 impl RestoreGuard {
+    /// Starts receiving the data for `point`, which is that of a whole namespace or of one `partition`.
+    pub async fn receive(
+        self,
+        point: RestorePoint,
+        partition: Option<Partition>,
+    ) -> Result<PendingRestore, NamespaceRestoreError> {
+        if point.base_index > BASE_INDEX_MAX {
+            return Err(NamespaceRestoreError::BaseIndex(point.base_index));
+        }
+        on_disk(move || {
+            let Inner { directories, resources, .. } = &*self.restorer.0;
+            let path = directories.restored_path(self.origin + partition.map_or(0, |it| u64::from(it.index)));
+            let state = StateStore::open(&path, resources)?;
+            let prefix = Spool::create(&path)?;
+            let replay = Box::new(Replay::new(state, LogCursor::new(point.base_index, point.until_ms)));
+            Ok(PendingRestore { replay, prefix, recovery_point_ms: point.recovery_point_ms, partition, guard: self })
+        })
+        .await
+    }
+
     /// Marks the restore as completed. If the guard is dropped before this method is called, the restore is counted as
     /// failed.
     pub fn complete(mut self) {
@@ -186,23 +217,15 @@ impl Restorer {
         Ok(restorer)
     }
 
-    /// Waits for any other restore to finish, then starts receiving the data for `point`.
-    pub async fn begin(&self, point: RestorePoint) -> Result<PendingRestore, NamespaceRestoreError> {
-        if point.base_index > BASE_INDEX_MAX {
-            return Err(NamespaceRestoreError::BaseIndex(point.base_index));
-        }
+    /// Waits for any other restore to finish.
+    pub async fn begin(&self) -> RestoreGuard {
         let _guard = self.0.guard.clone().lock_owned().await;
-        let guard =
-            RestoreGuard { origin: rand::random::<u64>().max(1), is_completed: false, restorer: self.clone(), _guard };
-        on_disk(move || {
-            let Inner { directories, resources, .. } = &*guard.restorer.0;
-            let path = directories.restored_path(guard.origin);
-            let state = StateStore::open(&path, resources)?;
-            let prefix = Spool::create(&path)?;
-            let replay = Box::new(Replay::new(state, LogCursor::new(point.base_index, point.until_ms)));
-            Ok(PendingRestore { replay, prefix, recovery_point_ms: point.recovery_point_ms, guard })
-        })
-        .await
+        RestoreGuard {
+            origin: rand::random_range(1..u64::MAX / 2),
+            is_completed: false,
+            restorer: self.clone(),
+            _guard,
+        }
     }
 
     async fn sweep(&self) -> Result<(), NamespaceRestoreError> {
@@ -269,6 +292,10 @@ impl PendingRestore {
             let machine = Machine::open_supporting(&state, newest_format)?;
             if !system.proposer.supports_format(machine.command_format_applied()) {
                 return Err(NamespaceRestoreError::TooNew(machine.command_format_applied()));
+            }
+            if let Some((expected, found)) = self.partition.zip(machine.partition()).filter(|(one, other)| one != other)
+            {
+                return Err(NamespaceRestoreError::WrongPartition { expected, found });
             }
             let ahead_ms = machine.now_ms().saturating_sub(system.clock.now_ms());
             if ahead_ms > AHEAD_MS_MAX {

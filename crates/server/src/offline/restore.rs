@@ -1,6 +1,6 @@
 //! Bootstraps a new cluster from a backup or an archive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher as _;
 use std::sync::Arc;
 
@@ -195,40 +195,50 @@ impl Stores {
     ) -> Result<Restored, RestoreError> {
         let mut system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone(), progress).await?;
         let (namespaces, users) = self.read_system()?;
-        if let Some(name) = omit.iter().find(|name| namespaces.iter().all(|record| record.name != **name)) {
+        if let Some(name) = omit.iter().find(|name| namespaces.iter().all(|record| record.namespace() != *name)) {
             return Err(RestoreError::CannotOmit(name.clone()));
         }
+        let within = |record: &NamespaceRecord, reason| RestoreError::Namespace {
+            name: record.namespace().to_owned(),
+            reason: Box::new(reason),
+        };
+        let mut parts = Vec::new();
+        let mut omitted = BTreeSet::from_iter(omit.iter().cloned());
+        for record in namespaces.iter().filter(|record| omit.iter().all(|name| name != record.namespace())) {
+            if let Some(part) = plan.group(record.group_id).await.map_err(|error| within(record, error.into()))? {
+                parts.push((record, part));
+                continue;
+            }
+
+            let age_ms = plan.root.recovery_point_ms.saturating_sub(record.created_at_ms);
+            match plan.target {
+                // A backup leaves a namespace out on request, or if it was created or deleted meanwhile.
+                Target::Backup(_) => {}
+                Target::Latest if age_ms <= UNARCHIVED_AGE_MS_MAX => {
+                    system.recovery_point_ms = system.recovery_point_ms.min(record.created_at_ms);
+                }
+                Target::Latest | Target::Time(_) => return Err(within(record, RestoreError::NeverArchived)),
+            }
+            omitted.insert(record.namespace().to_owned());
+        }
+        // A namespace that lacks a partition could not be used.
+        parts.retain(|(record, _)| !omitted.contains(record.namespace()));
+        let omitted = Vec::from_iter(omitted);
+
         let mut groups = BTreeMap::new();
         let mut placed = BTreeMap::new();
-        let mut omitted = Vec::new();
         // Use round-robin placement, so that all members compute the same result even if they run different versions.
         // Zones are not known yet, so the cluster rebalances across them later.
         let mut round_robin = members.iter().cycle();
-        for record in namespaces {
-            if omit.contains(&record.name) {
-                omitted.push(record.name.clone());
-                continue;
-            }
-            let within = |reason| RestoreError::Namespace { name: record.name.clone(), reason: Box::new(reason) };
-            let Some(part) = plan.group(record.group_id).await.map_err(RestoreError::from).map_err(within)? else {
-                let age_ms = plan.root.recovery_point_ms.saturating_sub(record.created_at_ms);
-                match plan.target {
-                    // A backup leaves a namespace out on request, or if it was created or deleted meanwhile.
-                    Target::Backup(_) => {}
-                    Target::Latest if age_ms <= UNARCHIVED_AGE_MS_MAX => {
-                        system.recovery_point_ms = system.recovery_point_ms.min(record.created_at_ms);
-                    }
-                    Target::Latest | Target::Time(_) => return Err(within(RestoreError::NeverArchived)),
-                }
-                omitted.push(record.name.clone());
-                continue;
-            };
+        for (record, part) in parts {
             let replicas = members.len().min(record.replicas as usize);
             let voters: Members = round_robin.by_ref().take(replicas).map(|(id, at)| (*id, at.clone())).collect();
             placed.insert(record.name.clone(), voters.keys().copied().collect());
             groups.insert(
                 record.group_id,
-                self.restore_group(record.group_id, &part, voters, progress).await.map_err(within)?,
+                self.restore_group(record.group_id, &part, voters, progress)
+                    .await
+                    .map_err(|error| within(record, error))?,
             );
         }
         let recovery_point_ms = groups.values().map(|it| it.recovery_point_ms).fold(system.recovery_point_ms, u64::min);

@@ -276,7 +276,7 @@ async fn an_idle_namespace_gets_a_new_base_and_recovery_point_when_time_is_set_b
     client.create_namespace("idle", NamespaceSettings::default().replicas(1)).await.unwrap();
     ranges_of(archive.path(), "idle").await;
     let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
-    let plan = async || repository.plan_namespace(&Target::Latest, "idle").await;
+    let plan = async || repository.plan_namespace(&Target::Latest, "idle").await.map(|mut plans| plans.remove(0));
     until("the namespace is archived", async || plan().await.is_ok_and(|plan| plan.last_index > 1)).await;
     assert!(plan().await.unwrap().base.chunks.is_empty(), "the archive starts at the namespace's creation");
     assert_ne!(plan().await.unwrap().base.time_ms, 0);

@@ -55,7 +55,7 @@ async fn until_archived(client: &Client, archive: &Path, namespace: &str) {
             return false;
         };
         let plan = repository.plan_namespace(&dwell_backup::Target::Latest, namespace).await;
-        plan.is_ok_and(|plan| plan.last_index >= index)
+        plan.is_ok_and(|plans| plans[0].last_index >= index)
     })
     .await;
 }

@@ -42,7 +42,7 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
         check_replicas(replicas)?;
         check_zones(&zones)?;
         let differs = |field| Err(Refusal::NamespaceDiffers { namespace: name.clone(), field });
-        let count = check_partitions(partitions.len(), origin)?;
+        let count = check_partitions(partitions.len())?;
         match self.catalog.groups_of(&name).first() {
             // The default namespace always exists. It has a replica on every member rather than a fixed number of
             // replicas, so it never matches the requested replica count.
@@ -63,7 +63,7 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
             groups.push(bootstrap_nodes);
         }
         let nodes = groups.iter().map(|nodes| bootstrap_node_ids(nodes)).collect::<Result<Vec<_>, _>>()?;
-        if origin != 0 && nodes[0].len() != 1 {
+        if origin != 0 && nodes.iter().any(|nodes| nodes.len() != 1) {
             return invalid("bootstrap_nodes", "must contain only the node that holds the restored data".to_owned());
         }
         if self.catalog.namespaces().len() + self.catalog.deleting().len() + groups.len() > NAMESPACES_MAX {
@@ -84,7 +84,7 @@ impl<'a, S: Store> NamespaceHandler<'a, S> {
                 quotas,
                 bootstrap_nodes,
                 nodes,
-                origin,
+                origin: if origin == 0 { 0 } else { origin.saturating_add(u64::from(index)) },
                 placed_at_ms: self.now_ms,
                 created_at_ms: self.now_ms,
                 partition: count.map(|count| Partition { index, count }),
@@ -234,10 +234,9 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 /// Returns the number of partitions, or `None` for an ordinary namespace.
-fn check_partitions(count: usize, origin: u64) -> Result<Option<u32>, Refusal> {
+fn check_partitions(count: usize) -> Result<Option<u32>, Refusal> {
     match count {
         0 => Ok(None),
-        _ if origin != 0 => invalid("partitions", "cannot be set for a restore".to_owned()),
         2..=PARTITIONS_MAX => Ok(Some(count as u32)),
         _ => invalid("partitions", format!("must be from 2 to {PARTITIONS_MAX}, not {count}")),
     }

@@ -168,6 +168,7 @@ pub fn of_restore(error: &NamespaceRestoreError) -> Reason {
         NamespaceRestoreError::Rows(_)
         | NamespaceRestoreError::Replay(ReplayError::Rows(_))
         | NamespaceRestoreError::TooNew(_)
+        | NamespaceRestoreError::WrongPartition { .. }
         | NamespaceRestoreError::Ahead(_) => Reason::BackupIncompatible,
         NamespaceRestoreError::State(error) | NamespaceRestoreError::Replay(ReplayError::State(error)) => {
             if error.is_disk_full() { Reason::OutOfSpace } else { Reason::Internal }

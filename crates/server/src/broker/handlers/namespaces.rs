@@ -7,7 +7,7 @@ use std::time::Duration;
 use dwell_consensus::cluster::catalog_sync::CatalogSync;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId};
-use dwell_machine::{BootstrapNode, Catalog, Command, CreateNamespace, DrainNode, NamespaceRecord, Reply};
+use dwell_machine::{BootstrapNode, Catalog, Command, CreateNamespace, DrainNode, NamespaceRecord, Partition, Reply};
 use dwell_placement::{GroupPlacement, NodeState, check_capacity, place};
 use dwell_proto::api::MessageStream;
 use dwell_proto::v1::restore_namespace_request::Part;
@@ -90,20 +90,31 @@ impl NamespacesHandler {
         let mut command = validate::create_namespace(namespace)?;
         self.deleter.finish(&command.name).await?;
         let address = self.check_restoration(&mut command).await?;
-        let mut restoration = self.restorer.begin(point).await?;
+        let count = command.partitions.len() as u32;
+        let partition = |index| (count > 0).then_some(Partition { index, count });
+        let node_id = self.executor.group().node_id;
+
+        let mut index = 0;
+        let mut restoration = self.restorer.begin().await.receive(point, partition(index)).await?;
         loop {
             let (piece, data) = match next().await?.and_then(|request| request.part) {
                 Some(Part::Prefix(data)) => (Piece::Prefix, data),
                 Some(Part::Chunk(data)) => (Piece::Chunk, data),
                 Some(Part::Entry(data)) => (Piece::Entry, data),
-                Some(Part::End(_)) => break,
-                Some(Part::Begin(_)) | None => return Err(out_of_order()),
+                Some(Part::NextPartition(point)) if index + 1 < count => {
+                    index += 1;
+                    let turn = restoration.finish(node_id, address.clone()).await?;
+                    restoration = turn.receive(point, partition(index)).await?;
+                    continue;
+                }
+                Some(Part::End(_)) if index + 1 >= count => break,
+                Some(Part::Begin(_) | Part::NextPartition(_) | Part::End(_)) | None => return Err(out_of_order()),
             };
             // Unlike a publish, the write waits for memory, or any burst of publishes would abort the whole upload.
             self.admission.check_watermarks()?;
             restoration = restoration.write(piece, data).await?;
         }
-        let turn = restoration.finish(self.executor.group().node_id, address).await?;
+        let turn = restoration.finish(node_id, address).await?;
         command.origin = turn.origin;
         // Run this in a separate task. Otherwise, cancelling the request could delete the restored data while the
         // `CreateNamespace` command is still in flight.
@@ -351,6 +362,9 @@ impl NamespacesHandler {
         }
         let bootstrap_node = self.bootstrap_node(self.executor.group().node_id)?;
         command.bootstrap_nodes = vec![bootstrap_node.clone()];
+        for partition in &mut command.partitions {
+            partition.bootstrap_nodes.clone_from(&command.bootstrap_nodes);
+        }
         Ok(NodeAddress { peer: bootstrap_node.peer_address, client: bootstrap_node.client_address })
     }
 
