@@ -2,6 +2,8 @@
 //!
 //! A batch is a transaction that also advances a durable producer's position, provided that the previous batch did.
 //! The stored lines are therefore always a prefix of the input, and the position identifies that prefix.
+//!
+//! In a partitioned namespace, each partition has its own producer, and a prefix of its own lines.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -10,6 +12,8 @@ use dwell_client::{
     Client, ConflictOutcome, Error, ErrorReason, Overflow, Pipeline, ProducerSequence, PublishOutcome, Queue,
     SequencedOutcome, SequencedRequest,
 };
+use dwell_partitions::pinned_producer_id;
+use futures::future::join_all;
 use tokio::sync::mpsc;
 use twox_hash::XxHash3_64;
 
@@ -44,27 +48,42 @@ pub async fn import_messages(
     let queue = client.describe_queue(queue).await?;
     let destination = destination(&queue)?;
     let producer_id = producer_id(&queue, name);
-    let producer = client.producer(&producer_id).await?;
-    let stored = Position::decode(&producer.position).ok_or_else(|| ImportError::Conflict(producer_id.clone()))?;
+    let producer_ids = match client.describe_namespace(client.namespace()).await?.partitions as usize {
+        0 => vec![producer_id],
+        count => (0..count).map(|partition| pinned_producer_id(&producer_id, partition)).collect(),
+    };
+    let mut senders = Vec::new();
+    for producer_id in producer_ids {
+        senders.push(Sender::resume(client, producer_id).await?);
+    }
 
-    let (parsed, batches) = mpsc::channel(1);
+    let stored: Vec<Position> = senders.iter().map(|sender| sender.stored).collect();
+    let (parsed, batches): (Vec<_>, Vec<_>) = senders.iter().map(|_| mpsc::channel(1)).unzip();
     // A blocking task would keep the runtime from shutting down while the input is silent.
     let reader = std::thread::spawn(move || {
-        let mut input = Input::new(input);
-        let skipped = input.skip_to(stored)?;
-        input.read_batches(&destination, |batch| parsed.blocking_send(batch).is_ok()).map(|()| skipped)
+        let mut input = Input::new(input, stored.len());
+        let skipped = input.skip_to(&stored)?;
+        let send = |partition: usize, batch| parsed[partition].blocking_send(batch).is_ok();
+        input.read_batches(&destination, send).map(|()| skipped)
     });
-    let mut sender = Sender {
-        pipeline: client.pipeline(),
-        producer_id,
-        sequence: producer.next_sequence,
-        stored,
-        pending: VecDeque::new(),
-        counts: Imported::default(),
-    };
-    sender.send_all(batches).await?;
+
+    let results = join_all(senders.iter_mut().zip(batches).map(|(sender, batches)| sender.send_all(batches))).await;
+    if let Some(error) = results.into_iter().filter_map(Result::err).min_by_key(line_of) {
+        let is_in_partition = senders.len() > 1 && line_of(&error).is_some();
+        return Err(if is_in_partition { ImportError::InPartition(Box::new(error)) } else { error });
+    }
+
     let skipped = reader.join().map_err(|_| io::Error::other("the reader panicked"))??;
-    Ok(Imported { skipped, ..sender.counts })
+    let imported = senders.iter().map(|sender| sender.counts.imported).sum();
+    let duplicates = senders.iter().map(|sender| sender.counts.duplicates).sum();
+    Ok(Imported { imported, duplicates, skipped })
+}
+
+fn line_of(error: &ImportError) -> Option<u64> {
+    match error {
+        ImportError::Invalid(line, _) | ImportError::Unconfirmed(line, _) => Some(*line),
+        _ => None,
+    }
 }
 
 fn destination(queue: &Queue) -> Result<Destination, ImportError> {
@@ -98,6 +117,19 @@ struct Sender {
 }
 
 impl Sender {
+    async fn resume(client: &Client, producer_id: String) -> Result<Sender, ImportError> {
+        let producer = client.producer(&producer_id).await?;
+        let stored = Position::decode(&producer.position).ok_or_else(|| ImportError::Conflict(producer_id.clone()))?;
+        Ok(Sender {
+            pipeline: client.pipeline(),
+            producer_id,
+            sequence: producer.next_sequence,
+            stored,
+            pending: VecDeque::new(),
+            counts: Imported::default(),
+        })
+    }
+
     async fn send_all(&mut self, mut batches: mpsc::Receiver<Batch>) -> Result<(), ImportError> {
         let mut window = WINDOW;
         loop {

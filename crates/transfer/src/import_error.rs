@@ -31,7 +31,12 @@ pub enum ImportError {
     /// The cluster did not confirm the line with this number.
     #[error("line {0}: {1}\n{RESUME}")]
     Unconfirmed(u64, dwell_client::Error),
-    /// The input could not be read.
+    /// A line has stopped one partition, while others may have gone on.
+    #[error(
+        "{0}\nsome later lines may be imported too, so correct or empty the line in place, and do not move any others"
+    )]
+    InPartition(Box<ImportError>),
+    /// The input could not be read, or lines that only some partitions have could not be buffered in a temporary file.
     #[error("cannot read the input")]
     Read(#[from] std::io::Error),
 }

@@ -1,9 +1,11 @@
 //! Reads the lines that an import has not stored yet.
 
-use std::io::{BufRead as _, BufReader, Read};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, Write as _};
 
 use bytes::Bytes;
 use dwell_client::PublishMessage;
+use dwell_partitions::partition_of_message;
 use dwell_proto::v1;
 use twox_hash::XxHash3_64;
 
@@ -17,7 +19,7 @@ const BATCH_MESSAGES_MAX: usize = 1000;
 /// The size of input at which a batch ends early.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The end of a line, with a hash of the input up to it.
+/// The end of a line, with a hash of the lines up to it that belong to the same partition.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     pub line: u64,
@@ -69,51 +71,101 @@ impl Destination {
     }
 }
 
-pub struct Input<R> {
-    reader: BufReader<R>,
+/// The lines of an import, each of which belongs to one partition. An ordinary namespace counts as one partition.
+pub struct Input {
+    reader: Box<dyn BufRead>,
     text: Vec<u8>,
-    position: Position,
+    line: u64,
+    /// The position after the last line of each partition.
+    positions: Vec<Position>,
 }
 
-impl<R: Read> Input<R> {
-    pub fn new(reader: R) -> Input<R> {
-        Input { reader: BufReader::with_capacity(BATCH_BYTES, reader), text: Vec::new(), position: Position::default() }
+impl Input {
+    pub fn new(reader: impl Read + 'static, partitions: usize) -> Input {
+        let reader = Box::new(BufReader::with_capacity(BATCH_BYTES, reader));
+        Input { reader, text: Vec::new(), line: 0, positions: vec![Position::default(); partitions] }
     }
 
-    /// Skips the lines up to `stored`, and returns the number of their messages. Fails if they have changed.
-    pub fn skip_to(&mut self, stored: Position) -> Result<u64, ImportError> {
+    /// Skips each partition's lines up to its `stored` position, and returns their number. Fails if they have changed.
+    pub fn skip_to(&mut self, stored: &[Position]) -> Result<u64, ImportError> {
+        let last_line = stored.iter().map(|position| position.line).max().unwrap_or(0);
         let mut messages = 0;
-        while self.position.line < stored.line && self.advance()? {
-            messages += 1;
-        }
-        if self.position == stored { Ok(messages) } else { Err(ImportError::DifferentInput(stored.line)) }
-    }
-
-    /// Passes the remaining messages to `send` until it returns `false`. Those before an invalid line are all passed.
-    pub fn read_batches(&mut self, to: &Destination, mut send: impl FnMut(Batch) -> bool) -> Result<(), ImportError> {
-        loop {
-            let mut batch = Vec::with_capacity(BATCH_MESSAGES_MAX);
-            let has_more = self.fill(&mut batch, to);
-            let is_wanted = batch.is_empty() || send(batch);
-            if !has_more? || !is_wanted {
-                return Ok(());
+        let mut unstored = None;
+        while self.line < last_line && self.advance()? {
+            // An invalid line is reported when it is read again.
+            let message = (stored.len() > 1).then(|| line::parse(self.text.trim_ascii()).ok()).flatten();
+            let partition = self.partition_of(message.as_ref());
+            if self.line <= stored[partition].line {
+                self.pass(partition);
+                messages += 1;
+            } else {
+                let mut lines = unstored.map_or_else(|| Unstored::create(self.line), Ok)?;
+                lines.push(self.line, self.text.trim_ascii())?;
+                unstored = Some(lines);
             }
         }
+        if self.positions != stored {
+            return Err(ImportError::DifferentInput(last_line));
+        }
+
+        if let Some(lines) = unstored {
+            let next_line = std::mem::replace(&mut self.line, lines.first_line - 1) + 1;
+            let rest = std::mem::replace(&mut self.reader, Box::new(io::empty()));
+            self.reader = Box::new(lines.into_reader(next_line)?.chain(rest));
+        }
+        Ok(messages)
     }
 
-    /// Reads one batch. Returns `false` at the end of the input.
-    fn fill(&mut self, batch: &mut Batch, to: &Destination) -> Result<bool, ImportError> {
-        let mut bytes = 0;
-        while batch.len() < BATCH_MESSAGES_MAX && bytes < BATCH_BYTES {
-            if !self.advance()? {
-                return Ok(false);
+    /// Passes the remaining messages to `send`, with their partitions, until it returns `false`. All that have been read
+    /// by then are still passed, as are those before an invalid line.
+    pub fn read_batches(
+        &mut self,
+        to: &Destination,
+        mut send: impl FnMut(usize, Batch) -> bool,
+    ) -> Result<(), ImportError> {
+        let mut batches = vec![(Batch::new(), 0); self.positions.len()];
+        let result = loop {
+            let (partition, message) = match self.next_message() {
+                Ok(Some(next)) => next,
+                end => break end.map(drop),
+            };
+
+            let (batch, bytes) = &mut batches[partition];
+            batch.push((self.pass(partition), to.address(message)));
+            *bytes += self.text.len();
+            let is_full = batch.len() >= BATCH_MESSAGES_MAX || *bytes >= BATCH_BYTES;
+            if is_full && !send(partition, std::mem::take(&mut batches[partition]).0) {
+                break Ok(());
             }
-            let parsed = line::parse(self.text.trim_ascii());
-            let message = parsed.map_err(|error| ImportError::Invalid(self.position.line, error))?;
-            batch.push((self.position, to.address(message)));
-            bytes += self.text.len();
+        };
+
+        for (partition, (batch, _)) in batches.into_iter().enumerate().filter(|(_, (batch, _))| !batch.is_empty()) {
+            send(partition, batch);
         }
-        Ok(true)
+        result
+    }
+
+    fn next_message(&mut self) -> Result<Option<(usize, v1::PublishMessage)>, ImportError> {
+        if !self.advance()? {
+            return Ok(None);
+        }
+        let message = line::parse(self.text.trim_ascii()).map_err(|error| ImportError::Invalid(self.line, error))?;
+        Ok(Some((self.partition_of(Some(&message)), message)))
+    }
+
+    /// Returns the partition of the current line. Without a key, it depends only on the line's number, so that a
+    /// correction does not move the line to a partition that has passed it.
+    fn partition_of(&self, message: Option<&v1::PublishMessage>) -> usize {
+        let count = self.positions.len();
+        let keyed = message.and_then(|message| partition_of_message(message, count));
+        keyed.unwrap_or(self.line as usize / BATCH_MESSAGES_MAX % count)
+    }
+
+    /// Moves a partition's position past the current line.
+    fn pass(&mut self, partition: usize) -> Position {
+        let hash = XxHash3_64::oneshot_with_seed(self.positions[partition].hash, self.text.trim_ascii());
+        self.positions[partition] = Position { line: self.line, hash };
+        self.positions[partition]
     }
 
     /// Reads the next line that is not blank. Returns `false` at the end of the input.
@@ -124,17 +176,46 @@ impl<R: Read> Input<R> {
             if bytes == 0 {
                 return Ok(false);
             }
-            self.position.line += 1;
+            self.line += 1;
             if bytes as u64 == LINE_BYTES_MAX {
                 let error = LineError(format!("a line must be shorter than {} MiB", LINE_BYTES_MAX >> 20));
-                return Err(ImportError::Invalid(self.position.line, error));
+                return Err(ImportError::Invalid(self.line, error));
             }
-            let text = self.text.trim_ascii();
-            if !text.is_empty() {
-                self.position.hash = XxHash3_64::oneshot_with_seed(self.position.hash, text);
+            if !self.text.trim_ascii().is_empty() {
                 return Ok(true);
             }
         }
+    }
+}
+
+/// The lines that are not stored although later ones are, in a temporary file. Nothing may be sent before all stored
+/// lines have been compared. Blank lines stand for those, so that the others keep their numbers.
+struct Unstored {
+    file: BufWriter<File>,
+    first_line: u64,
+    next_line: u64,
+}
+
+impl Unstored {
+    fn create(first_line: u64) -> io::Result<Unstored> {
+        Ok(Unstored { file: BufWriter::new(tempfile::tempfile()?), first_line, next_line: first_line })
+    }
+
+    fn push(&mut self, line: u64, text: &[u8]) -> io::Result<()> {
+        self.skip_to(line)?;
+        self.file.write_all(text)
+    }
+
+    fn into_reader(mut self, next_line: u64) -> io::Result<impl BufRead> {
+        self.skip_to(next_line)?;
+        let mut file = self.file.into_inner()?;
+        file.rewind()?;
+        Ok(BufReader::new(file))
+    }
+
+    fn skip_to(&mut self, line: u64) -> io::Result<()> {
+        let breaks = line - std::mem::replace(&mut self.next_line, line);
+        io::copy(&mut io::repeat(b'\n').take(breaks), &mut self.file).map(drop)
     }
 }
 
@@ -145,15 +226,46 @@ mod tests {
     #[test]
     fn only_unchanged_lines_are_skipped() {
         let mut last = Position::default();
-        let send = |batch: Batch| {
+        let send = |_, batch: Batch| {
             last = batch[batch.len() - 1].0;
             true
         };
-        let result = Input::new(&b"{}\n\n{ }\nbad"[..]).read_batches(&Destination::Queue("q".into()), send);
+        let result = Input::new(&b"{}\n\n{ }\nbad"[..], 1).read_batches(&Destination::Queue("q".into()), send);
         assert!(matches!(result, Err(ImportError::Invalid(4, _))));
 
-        let skipped = |text: &str| Input::new(text.as_bytes()).skip_to(Position::decode(&last.encode()).unwrap()).ok();
+        let skipped = |text: &'static str| {
+            Input::new(text.as_bytes(), 1).skip_to(&[Position::decode(&last.encode()).unwrap()]).ok()
+        };
         assert_eq!(["{}\n\n{ }", "{}\r\n\r\n{ }\r\n{}"].map(skipped), [Some(2); 2]);
         assert_eq!(["", "{}\n", "{ }\n\n{ }", "{ }\n\n{}", "{}\n{}\n{ }"].map(skipped), [None; 5]);
+    }
+
+    #[test]
+    fn a_line_can_be_corrected_after_other_partitions_have_passed_it() {
+        let ids_in = |partition| {
+            (0..).filter(move |id: &u32| dwell_partitions::partition_of_key(&id.to_string(), 2) == partition)
+        };
+        let [a, b] = [0, 1].map(|partition| ids_in(partition).next().unwrap());
+        let read = |bodies: [&str; 5], stored: &[Position]| {
+            let lines = [a, b, a, b, a].into_iter().zip(bodies);
+            let text: String = lines.map(|(id, body)| format!("{{\"id\":\"{id}\",\"body\":\"{body}\"}}\n")).collect();
+            let mut input = Input::new(io::Cursor::new(text), 2);
+            let skipped = input.skip_to(stored).ok()?;
+
+            let mut positions = Vec::new();
+            let send = |_, batch: Batch| {
+                positions.extend(batch.iter().map(|it| it.0));
+                true
+            };
+            input.read_batches(&Destination::Queue("q".into()), send).unwrap();
+            positions.sort_by_key(|position| position.line);
+            Some((skipped, positions))
+        };
+
+        let (_, all) = read(["1", "2", "3", "4", "5"], &[Position::default(); 2]).unwrap();
+        let stored = [all[0], all[3]];
+        assert_eq!(read(["1", "2", "3", "4", "5"], &stored), Some((3, vec![all[2], all[4]])));
+        assert_eq!(read(["1", "2", "corrected", "4", "5"], &stored).unwrap().0, 3);
+        assert_eq!(read(["1", "changed", "3", "4", "5"], &stored), None);
     }
 }

@@ -3,11 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dwell_client::{Client, ConsumeOptions, NamespaceSettings, PublisherOptions, QueueSettings};
-use dwell_test_support::environment::{TestCluster, binary, patient, until};
+use dwell_backup::{Repository, Target as Point};
+use dwell_client::{
+    Client, ConsumeOptions, MutationOutcome, NamespaceSettings, PublisherOptions, QueueSettings, RestorePart,
+    RestorePoint, Target,
+};
+use dwell_test_support::environment::{TestCluster, binary, now_ms, patient, until};
 use futures::future::try_join_all;
+use futures::{TryStreamExt as _, stream};
 use tokio::task::JoinSet;
 
+use crate::command_line::Shell;
 use crate::partitions::{QUEUE, hosts, keyed, next, partition_of, shop};
 use crate::slow::backup::{Fresh, create};
 
@@ -64,7 +70,8 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
 
     // This call is given up, so no coordinator completes the change.
     let declaring = shop.declare_queue("later", QueueSettings::default());
-    let decided = until("partition 0 has the queue", async || shop.list_queue_bindings("later").await.is_ok());
+    let decided =
+        until("partition 0 has the queue", async || admin.describe_namespace("shop#0").await.unwrap().queues == 2);
     tokio::select! {
         declared = declaring => panic!("{declared:?}"),
         () = decided => {}
@@ -74,12 +81,13 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
     shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let options = patient().namespace("shop").retry_deadline(Duration::from_secs(1));
     let hasty = Client::connect_with([hosts[1].client_address()], options).unwrap();
-    let (declared, described, updated) = tokio::join!(
+    let (declared, described, updated, listed) = tokio::join!(
         hasty.declare_queue("later", QueueSettings::default()),
         hasty.describe_queue_partially("later"),
         hasty.update_queue(QUEUE, QueueSettings::default().messages_max(1000)),
+        hasty.list_queue_bindings("later"),
     );
-    assert!(declared.is_err() && described.is_err() && updated.is_err());
+    assert!(declared.is_err() && described.is_err() && updated.is_err() && listed.is_err());
 
     hasty.describe_queue(QUEUE).await.unwrap_err();
     let partial = shop.describe_queue_partially(QUEUE).await.unwrap();
@@ -92,7 +100,7 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_cluster_resumes_its_partitions_together_and_misses_none_silently() {
+async fn a_restored_cluster_resumes_or_omits_its_partitions_together() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     shop(&cluster.client(), NamespaceSettings::default()).await.publish((0..30).map(keyed).collect()).await.unwrap();
     let repository = tempfile::tempdir().unwrap();
@@ -108,9 +116,102 @@ async fn a_restored_cluster_resumes_its_partitions_together_and_misses_none_sile
     assert_eq!(shop.queue_counts(QUEUE).await.unwrap().ready, 30);
 
     let partial = Fresh::new(1);
-    partial.restore_with(repository.path(), 1, &["--omit", "shop#1"]).await.unwrap();
-    partial.start().await;
-    let options = patient().namespace("shop").retry_deadline(Duration::from_secs(1));
-    let shop = Client::connect_with(partial.cluster.client_addresses(), options).unwrap();
-    assert!(shop.queue_counts(QUEUE).await.is_err(), "a count must not lack a partition");
+    partial.restore_with(repository.path(), 1, &["--omit", "shop#1"]).await.unwrap_err();
+    let partial = Fresh::new(1);
+    partial.restore_with(repository.path(), 1, &["--omit", "shop"]).await.unwrap();
+    assert_eq!(partial.start().await.list_groups().await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_is_restored_from_its_backup_and_from_the_archive() {
+    let archive = tempfile::tempdir().unwrap();
+    let backups = tempfile::tempdir().unwrap();
+    let [archive, backups] = [&archive, &backups].map(|directory| directory.path().to_str().unwrap());
+    let cluster = TestCluster::start(&[("DWELL_ARCHIVE_URL", archive)]).await.unwrap();
+    let shell = Shell { servers: cluster.client_addresses() };
+    let shop = shop(&cluster.client(), NamespaceSettings::default()).await;
+
+    shop.publish((0..30).map(keyed).collect()).await.unwrap();
+    shell.run_ok(&format!("backup create --namespace shop --to {backups}")).await;
+    Fresh::new(1).restore(backups.as_ref(), 1).await.unwrap_err();
+    shop.publish((30..40).map(keyed).collect()).await.unwrap();
+
+    shell.run_ok(&format!("namespace restore older --source shop --from {backups}")).await;
+    let repository = Repository::open(&archive.parse().unwrap(), None).await.unwrap();
+    let published_ms = now_ms();
+    until("every partition is archived", async || {
+        let plans = repository.plan_namespace(&Point::Latest, "shop").await;
+        plans.is_ok_and(|plans| plans.len() == 3 && plans.iter().all(|plan| plan.recovery_point_ms > published_ms))
+    })
+    .await;
+    shell.run_ok(&format!("namespace restore newer --source shop --from {archive}")).await;
+
+    for (name, messages) in [("older", 30), ("newer", 40)] {
+        let restored = shop.with_namespace(name);
+        assert_eq!(restored.pause_status(name).await.unwrap().unwrap().messages_due, messages);
+        shell.run_ok(&format!("namespace resume {name}")).await;
+        for id in 0..5 {
+            let recalled = restored.recall(Target::message_id(QUEUE, id.to_string())).await.unwrap();
+            assert_eq!(recalled.outcome(), MutationOutcome::Done);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_that_were_copied_around_a_declaration_agree_after_a_restore() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let shop = shop(&cluster.client(), NamespaceSettings::default()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let repository = directory.path().to_str().unwrap();
+    let shell = Shell { servers: cluster.client_addresses() };
+
+    shell.run_ok(&format!("backup create --namespace shop --to {repository}")).await;
+    shop.declare_queue("later", QueueSettings::default()).await.unwrap();
+    shell.run_ok(&format!("backup create --namespace shop --to {repository}")).await;
+
+    // Only partition 1 comes from the second backup.
+    let repository = Repository::open(&repository.parse().unwrap(), None).await.unwrap();
+    let ids: Vec<_> = repository.backups().await.unwrap().into_iter().map(|backup| backup.unwrap().id).collect();
+    let mut parts = Vec::new();
+    for (partition, id) in [&ids[0], &ids[1], &ids[0]].into_iter().enumerate() {
+        let plan = repository.plan_namespace(&Point::Backup(id.clone()), "shop").await.unwrap().remove(partition);
+        let base_index = plan.base.position.index;
+        parts.push(RestorePart::NextPartition(RestorePoint { base_index, ..RestorePoint::default() }));
+        parts.extend(plan.chunks().map_ok(RestorePart::Chunk).try_collect::<Vec<_>>().await.unwrap());
+    }
+    parts.push(RestorePart::End);
+    let RestorePart::NextPartition(point) = parts.remove(0) else { unreachable!() };
+    let mut settings = NamespaceSettings::default();
+    settings.partitions = 3;
+    shop.restore_namespace("mixed", settings, point, || stream::iter(parts.clone())).await.unwrap();
+
+    let mixed = shop.with_namespace("mixed");
+    mixed.declare_queue("newest", QueueSettings::default()).await.unwrap();
+    shell.run_ok("namespace resume mixed").await;
+    for queue in ["later", "newest"] {
+        mixed.queue_counts(queue).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_continues_after_a_corrected_line_and_stores_each_line_once() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let shop = shop(&cluster.client(), NamespaceSettings::default()).await;
+    let import = async |corrected_id: &str| {
+        let line = |number| match number {
+            500 => format!(r#"{{"id": "{corrected_id}", "group": "g"}}"#),
+            _ if number % 7 == 0 => "{}".to_owned(),
+            _ => format!(r#"{{"id": "{number}"}}"#),
+        };
+        let text = Vec::from_iter((1..=4000).map(line)).join("\n");
+        dwell_transfer::import_messages(&shop, QUEUE, "orders", std::io::Cursor::new(text)).await
+    };
+
+    let error = import("500").await.unwrap_err().to_string();
+    assert!(error.starts_with("line 500: "), "{error}");
+    assert!(shop.queue_counts(QUEUE).await.unwrap().ready > 500);
+
+    let imported = import("{g}500").await.unwrap();
+    assert_eq!([imported.imported + imported.skipped, shop.queue_counts(QUEUE).await.unwrap().ready], [4000; 2]);
+    assert_eq!(import("{g}500").await.unwrap().skipped, 4000);
 }
