@@ -2,28 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::error::Error;
+use dwell_partitions::partition_of_key;
+
+use crate::cursor::{Cursor, Cursors};
 use crate::requests::Requests;
 use crate::row::Row;
 
 /// The maximum number of rows in a batch.
 pub(crate) const BATCH_ROWS_MAX: usize = 8000;
 
-/// A producer and the sequence number at which its next batch starts.
-#[derive(Debug, PartialEq)]
-pub(crate) struct Cursor {
-    pub producer_id: String,
-    pub next_sequence: u64,
-}
-
-impl Cursor {
-    pub fn decode(row: &tokio_postgres::Row) -> Result<Cursor, Error> {
-        let next_sequence = row.try_get::<_, i64>("next_sequence")?.cast_unsigned();
-        Ok(Cursor { producer_id: row.try_get("producer_id")?, next_sequence })
-    }
-}
-
-/// A journal entry with its rows. The requests depend only on this and the [`Cursor`].
+/// A journal entry with its rows. The requests depend only on this and the [`Cursors`].
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub rows: Vec<Row>,
@@ -34,8 +22,14 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub fn requests(&self) -> Requests<'_> {
-        Requests::new(&self.rows, self.request_rows)
+    /// Returns the requests for each of `count` partitions. Rows whose order matters share a key, and so a partition.
+    pub fn requests(&self, count: usize) -> Vec<Requests<'_>> {
+        let keyless = self.rows.first().map_or(0, |first| partition_of_key(&first.id.to_string(), count));
+        let mut parts = vec![Vec::new(); count];
+        for row in &self.rows {
+            parts[row.key_name().map_or(keyless, |name| partition_of_key(name, count))].push(row);
+        }
+        parts.into_iter().map(|rows| Requests::new(rows, self.request_rows)).collect()
     }
 }
 
@@ -68,12 +62,13 @@ impl Wait {
 /// The results of a batch, by row ID. Rows that are not listed stay in the outbox.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
-    pub next_sequence: u64,
+    /// The cursors after the batch.
+    pub cursors: Cursors,
     pub applied: Vec<i64>,
     /// The recalls and reschedules with an outcome other than `done`, which is given.
     pub missed: Vec<(i64, String)>,
-    /// The applied and missed rows, each with the sequence number that follows its request.
-    pub positions: Vec<(i64, i64)>,
+    /// The applied and missed rows, each with the index of its cursor and the sequence number that follows its request.
+    pub positions: Vec<(i64, usize, i64)>,
     /// The missed rows whose message ID a later row has published.
     pub superseded: Vec<i64>,
     /// The rows to set aside, with their errors.
@@ -92,9 +87,25 @@ impl Results {
         self.applied.len() + self.missed.len() + self.failed.len()
     }
 
+    /// Adds the results of the next partition, whose producer has come to `cursor`.
+    pub fn append(&mut self, cursor: Cursor, part: Results) {
+        let index = self.cursors.0.len();
+        self.cursors.0.push(cursor);
+        self.positions.extend(part.positions.into_iter().map(|(id, _, sequence)| (id, index, sequence)));
+
+        self.applied.extend(part.applied);
+        self.missed.extend(part.missed);
+        self.superseded.extend(part.superseded);
+        self.failed.extend(part.failed);
+        self.refused_rows = self.refused_rows.max(part.refused_rows);
+        for (destination, Wait { ids, cause }) in part.waiting {
+            self.waiting.entry(destination).or_insert(Wait { ids: BTreeSet::new(), cause }).ids.extend(ids);
+        }
+    }
+
     /// Records the position that follows `sequence`, the number of the request that has applied a row.
     pub fn record_position(&mut self, row: &Row, sequence: u64) {
-        self.positions.push((row.id, (sequence + 1).cast_signed()));
+        self.positions.push((row.id, 0, (sequence + 1).cast_signed()));
     }
 
     /// Records that the row `id` waits for `destination`.

@@ -11,6 +11,8 @@
 //! applied with their stored outcomes. A relay that wakes from a freeze can only do the same. A lease in the
 //! journal keeps additional relays idle, but safety does not depend on any clock.
 //!
+//! In a partitioned namespace, the relay has one producer for each partition, and each sends its part of the batch.
+//!
 //! The database belongs to the application. The relay keeps no state in its session and adds no trigger, so it polls.
 //! A constraint refuses invalid rows when they are inserted.
 //!
@@ -25,6 +27,7 @@ mod connect_error;
 mod error;
 mod row;
 mod requests;
+mod cursor;
 mod batch;
 mod database;
 mod schema;

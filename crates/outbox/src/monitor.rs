@@ -7,12 +7,13 @@ use dwell_client::{Client, OutboxReport};
 use tokio::time::{sleep, timeout};
 
 use crate::backlog::Backlog;
-use crate::batch::Cursor;
+use crate::cursor::{CURSOR_COLUMNS, Cursors};
 use crate::error::Error;
 use crate::frontier::Frontier;
 use crate::health::{State, describe};
 use crate::lease::IS_CURRENT;
 use crate::metrics::Metrics;
+use crate::provisional::first_behind;
 use crate::session::{Session, Statement};
 
 /// The interval of observations.
@@ -93,16 +94,15 @@ impl Monitor<'_> {
 
     /// Checks that this relay could take over, which it cannot with another address, user or namespace.
     async fn check_standby(&self) {
-        let sql = format!("SELECT producer_id, next_sequence FROM outbox_journal WHERE {IS_CURRENT}");
-        let Ok(cursor) = self.session.query_one(Statement::new(sql)).await.and_then(|row| Cursor::decode(&row)) else {
+        let sql = format!("SELECT {CURSOR_COLUMNS} FROM outbox_journal WHERE {IS_CURRENT}");
+        // A journal that has not been used suits any namespace, so its partitions do not matter.
+        let Ok(cursors) = self.session.query_one(Statement::new(sql)).await.and_then(|row| Cursors::decode(&row, 0))
+        else {
             return;
         };
-        let Cursor { producer_id, next_sequence } = cursor;
         let compare = async {
-            if self.client.producer(&producer_id).await?.next_sequence < next_sequence {
-                return Err(Error::Diverged { schema: self.session.schema.0.clone(), producer_id });
-            }
-            Ok(())
+            let Some(behind) = first_behind(self.client, &cursors).await? else { return Ok(()) };
+            Err(Error::Diverged { schema: self.session.schema.0.clone(), producer_id: behind.producer_id.clone() })
         };
         self.contact(compare).await;
     }

@@ -4,16 +4,25 @@
 //! operator may still discard the restore and try another, so the rows are kept in `outbox_provisional` until then.
 
 use dwell_client::Client;
+use futures::future::try_join_all;
 
-use crate::batch::Cursor;
+use crate::cursor::{Cursor, Cursors};
 use crate::error::Error;
 use crate::session::{Session, Statement};
 use crate::tables::Tables;
 
-/// Returns whether to keep the rows of a batch that has just brought a producer to `next_sequence`.
-pub(crate) async fn is_provisional(client: &Client, producer_id: &str, next_sequence: u64) -> Result<bool, Error> {
-    let progress = Progress::read(client, producer_id).await?;
-    Ok(progress.is_paused || progress.next_sequence < next_sequence)
+/// Returns whether to keep the rows of a batch that has just brought the producers to `cursors`.
+pub(crate) async fn is_provisional(client: &Client, cursors: &Cursors) -> Result<bool, Error> {
+    // See `Progress::read` for the order.
+    let is_paused = client.pause_status(client.namespace()).await?.is_some();
+    Ok(is_paused || first_behind(client, cursors).await?.is_some())
+}
+
+/// Returns the first cursor whose producer has not come that far in Dwell.
+pub(crate) async fn first_behind<'a>(client: &Client, cursors: &'a Cursors) -> Result<Option<&'a Cursor>, Error> {
+    let stored = try_join_all(cursors.0.iter().map(|cursor| client.producer(&cursor.producer_id))).await?;
+    let mut pairs = cursors.0.iter().zip(stored);
+    Ok(pairs.find(|(cursor, stored)| stored.next_sequence < cursor.next_sequence).map(|(cursor, _)| cursor))
 }
 
 /// Returns whether Dwell lacks any provisional row, because it is a later restore.
@@ -29,13 +38,13 @@ pub(crate) async fn is_any_lost(session: &Session, client: &Client) -> Result<bo
 }
 
 /// Returns the rows that Dwell has lost to the outbox, and deletes the others unless the namespace is still paused.
-pub(crate) async fn release(tables: &Tables<'_>, client: &Client, cursor: &Cursor) -> Result<(), Error> {
+pub(crate) async fn release(tables: &Tables<'_>, client: &Client, cursors: &Cursors) -> Result<(), Error> {
     let mut previous: Option<String> = None;
     while let Some(sent) = last_position(tables.session, previous).await? {
         let Progress { is_paused, next_sequence } = Progress::read(client, &sent.producer_id).await?;
         let stored = Cursor { producer_id: sent.producer_id, next_sequence };
         if !is_paused || stored.next_sequence < sent.next_sequence {
-            while tables.release_provisional(cursor, &stored, is_paused).await? {}
+            while tables.release_provisional(cursors, &stored, is_paused).await? {}
         }
         previous = Some(stored.producer_id);
     }

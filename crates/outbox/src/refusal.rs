@@ -30,6 +30,7 @@ impl Refusal {
         match error.reason()? {
             ErrorReason::InvalidField
             | ErrorReason::InvalidRequest
+            | ErrorReason::KeysDiffer
             | ErrorReason::BatchTooLarge
             | ErrorReason::RequestTooLarge
             | ErrorReason::QueueFull
@@ -65,6 +66,7 @@ impl Culprits<'_> {
             Some(
                 ErrorReason::InvalidField
                 | ErrorReason::InvalidRequest
+                | ErrorReason::KeysDiffer
                 | ErrorReason::CalendarNotFound
                 | ErrorReason::PermissionDenied,
             ) => self.invalid_or_forbidden(rows).await?,

@@ -32,7 +32,7 @@ pub(crate) struct Requests<'a> {
 
 impl<'a> Requests<'a> {
     /// Arranges as many leading rows as fit into a batch, with up to `request_rows` messages per publish request.
-    pub fn new(rows: &'a [Row], request_rows: usize) -> Requests<'a> {
+    pub fn new(rows: impl IntoIterator<Item = &'a Row>, request_rows: usize) -> Requests<'a> {
         let mut requests = Requests::default();
         // The stage of the last row with each message ID, and whether that is a publish.
         let mut by_id: HashMap<&str, (usize, bool)> = HashMap::new();

@@ -102,6 +102,13 @@ impl Row {
         matches!(self.action, Action::Recall | Action::Reschedule)
     }
 
+    /// Returns the name whose key determines the row's partition, if it has one.
+    pub fn key_name(&self) -> Option<&str> {
+        let id = self.message.message_id.as_str();
+        let names = if self.is_mutation() { [id, "", ""] } else { [&self.group, id, &self.dedupe_id] };
+        names.into_iter().find(|name| !name.is_empty())
+    }
+
     /// Returns the destination as the column `waits_for` names it. Later rows for it wait too, by `outbox_mark_blocked`.
     pub fn destination(&self) -> String {
         let queue = self.queue.as_deref().unwrap_or_default();

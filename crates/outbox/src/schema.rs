@@ -6,7 +6,7 @@ use crate::database::Database;
 use crate::error::{Error, SUPERSEDED};
 
 /// The value of `outbox_version()`. Any change to the SQL that [`Schema::sql`] returns must raise it.
-pub(crate) const VERSION: i32 = 3;
+pub(crate) const VERSION: i32 = 4;
 
 /// The columns that an application can set.
 pub(crate) const COLUMNS: &str = "id, created_at, action, queue, message_id, delay, due_at,

@@ -11,28 +11,32 @@ use dwell_client::{
     SequencedRequest, Target,
 };
 use dwell_proto::enums::ApiEnum as _;
+use futures::future::try_join_all;
 
-use crate::batch::{Batch, Cause, Cursor, Results};
+use crate::batch::{Batch, Cause, Results};
+use crate::cursor::{Cursor, Cursors};
 use crate::refusal::{Culprits, Refusal, dry_run};
-use crate::requests::are_related;
+use crate::requests::{Requests, are_related};
 use crate::row::{Row, recall_destination};
 
 /// Sends a batch. After an error, any part of it may have been applied, so it must be sent again.
-pub(crate) async fn send(client: &Client, cursor: &Cursor, batch: &Batch) -> Result<Results, Error> {
-    let results = Results { next_sequence: cursor.next_sequence, ..Results::default() };
-    let mut sender = Sender { client, cursor, batch, results, rejected: BTreeMap::new(), missed: Vec::new() };
-    for stage in batch.requests().stages {
-        if sender.mutate(&stage.mutations).await?.is_break() || sender.publish(&stage.publishes).await?.is_break() {
-            break;
-        }
+pub(crate) async fn send(client: &Client, cursors: &Cursors, batch: &Batch) -> Result<Results, Error> {
+    let parts = cursors.0.iter().cloned().zip(batch.requests(cursors.0.len())).map(|(cursor, requests)| {
+        let results = Results::default();
+        Sender { client, cursor, batch, results, rejected: BTreeMap::new(), missed: Vec::new() }.send(requests)
+    });
+
+    let mut results = Results::default();
+    for (cursor, part) in try_join_all(parts).await? {
+        results.append(cursor, part);
     }
-    sender.record_rejected().await;
-    Ok(sender.results)
+    Ok(results)
 }
 
+/// Sends the requests of one producer.
 struct Sender<'a> {
     client: &'a Client,
-    cursor: &'a Cursor,
+    cursor: Cursor,
     batch: &'a Batch,
     results: Results,
     /// The rows for which a queue had no room, each with what fills it, by queue.
@@ -42,6 +46,16 @@ struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
+    async fn send(mut self, requests: Requests<'a>) -> Result<(Cursor, Results), Error> {
+        for stage in requests.stages {
+            if self.mutate(&stage.mutations).await?.is_break() || self.publish(&stage.publishes).await?.is_break() {
+                break;
+            }
+        }
+        self.record_rejected().await;
+        Ok((self.cursor, self.results))
+    }
+
     /// Sends recalls and reschedules, and stops where later rows could overtake one that stays in the outbox.
     async fn mutate(&mut self, mut unsent: &[&'a Row]) -> Result<ControlFlow<()>, Error> {
         while !unsent.is_empty() {
@@ -111,8 +125,8 @@ impl<'a> Sender<'a> {
 
     fn next_number(&mut self, first: &Row) -> ProducerSequence {
         let producer_id = self.cursor.producer_id.clone();
-        let sequence = self.results.next_sequence;
-        self.results.next_sequence += 1;
+        let sequence = self.cursor.next_sequence;
+        self.cursor.next_sequence += 1;
         ProducerSequence { producer_id, sequence, position: format!("row {}", first.id).into(), ..Default::default() }
     }
 

@@ -1,7 +1,8 @@
 //! The statements of the active relay. Those that decide what is sent take effect only while it has the lease.
 
 use crate::backlog::HEADS;
-use crate::batch::{Batch, Cursor, Results};
+use crate::batch::{Batch, Results};
+use crate::cursor::{CURSOR_COLUMNS, Cursor, Cursors};
 use crate::error::Error;
 use crate::failed::overtake;
 use crate::frontier::Frontier;
@@ -39,22 +40,22 @@ impl Tables<'_> {
         Ok(self.session.query_one(overtake(sql).bind(PRUNE_ROWS_MAX)).await?.try_get::<_, i64>(0)? == PRUNE_ROWS_MAX)
     }
 
-    /// Returns the cursor and the unfinished batch.
-    pub async fn journal(&self) -> Result<(Cursor, Option<Batch>), Error> {
+    /// Returns the cursors and the unfinished batch. The namespace has this many `partitions`, or 0.
+    pub async fn journal(&self, partitions: usize) -> Result<(Cursors, Option<Batch>), Error> {
         let sql = format!(
-            "SELECT producer_id, next_sequence, row_ids, request_rows, clock_offset_ms FROM outbox_journal
+            "SELECT {CURSOR_COLUMNS}, row_ids, request_rows, clock_offset_ms FROM outbox_journal
             WHERE {IS_CURRENT} AND lease_id = $1"
         );
         let entry = self.session.query_one(Statement::new(sql).bind(self.lease.id())).await?;
-        let cursor = Cursor::decode(&entry)?;
-        let Some(ids) = entry.try_get::<_, Option<Vec<i64>>>("row_ids")? else { return Ok((cursor, None)) };
+        let cursors = Cursors::decode(&entry, partitions)?;
+        let Some(ids) = entry.try_get::<_, Option<Vec<i64>>>("row_ids")? else { return Ok((cursors, None)) };
         let count = ids.len();
         let rows = self.read(ids).await?;
         if rows.len() != count {
-            return Err(self.diverged(&cursor).await);
+            return Err(self.diverged(&Cursor::decode(&entry)?).await);
         }
         let request_rows = (entry.try_get::<_, i32>("request_rows")? as usize).clamp(1, REQUEST_ROWS_MAX);
-        Ok((cursor, Some(Batch { rows, request_rows, clock_offset_ms: entry.try_get("clock_offset_ms")? })))
+        Ok((cursors, Some(Batch { rows, request_rows, clock_offset_ms: entry.try_get("clock_offset_ms")? })))
     }
 
     /// Returns the first rows that neither wait nor are being `sent`, which must be in order.
@@ -105,27 +106,29 @@ impl Tables<'_> {
     }
 
     /// Records a batch in the journal.
-    pub async fn begin(&self, cursor: &Cursor, batch: &Batch) -> Result<(), Error> {
+    pub async fn begin(&self, cursors: &Cursors, batch: &Batch) -> Result<(), Error> {
         let sql = format!(
             "UPDATE outbox_journal SET revision = DEFAULT, row_ids = $1, request_rows = $2, clock_offset_ms = $3
             WHERE {IS_CURRENT} AND row_ids IS NULL RETURNING true"
         );
         let ids = Vec::from_iter(batch.rows.iter().map(|row| row.id));
         let record = Statement::new(sql).bind(ids).bind(batch.request_rows as i64).bind(batch.clock_offset_ms);
-        self.session.transact_one(vec![self.lease.fence(Some(cursor.next_sequence)), record]).await.map(drop)
+        self.session.transact_one(vec![self.lease.fence(Some(cursors.next_sequence())), record]).await.map(drop)
     }
 
     /// Atomically removes the journal's batch and the rows in `results`. Returns whether any missed rows have returned to
     /// the outbox.
-    pub async fn finish(&self, cursor: &Cursor, results: &Results, is_provisional: bool) -> Result<bool, Error> {
+    pub async fn finish(&self, cursors: &Cursors, results: &Results, is_provisional: bool) -> Result<bool, Error> {
         let advance = format!(
-            "UPDATE outbox_journal SET revision = DEFAULT, next_sequence = $1, row_ids = NULL WHERE {IS_CURRENT}"
+            "UPDATE outbox_journal SET revision = DEFAULT, next_sequence = $1, partition_sequences = $2, row_ids = NULL
+            WHERE {IS_CURRENT}"
         );
-        let advance = Statement::new(advance).bind(results.next_sequence.cast_signed());
+        let advance = Statement::new(advance).bind(results.cursors.next_sequence().cast_signed());
+        let advance = advance.bind(results.cursors.partition_sequences());
         // If a crash loses this commit, the batch is repeated without effect. The commit of the next batch saves it.
         let hurry = Statement::new("SET LOCAL synchronous_commit = off");
-        let mut statements = vec![self.lease.fence(Some(cursor.next_sequence)), hurry, advance];
-        statements.extend(is_provisional.then(|| keep_provisional(cursor, results)));
+        let mut statements = vec![self.lease.fence(Some(cursors.next_sequence())), hurry, advance];
+        statements.extend(is_provisional.then(|| keep_provisional(results)));
         statements.extend((!results.failed.is_empty()).then(|| set_aside(results)));
         statements.extend((!results.waiting.is_empty()).then(|| mark_waiting(results)));
 
@@ -144,10 +147,19 @@ impl Tables<'_> {
 
     /// Releases a bounded number of a producer's provisional rows, given the position that Dwell has `stored`. Returns
     /// whether there were any.
-    pub async fn release_provisional(&self, cursor: &Cursor, stored: &Cursor, is_paused: bool) -> Result<bool, Error> {
+    pub async fn release_provisional(
+        &self,
+        cursors: &Cursors,
+        stored: &Cursor,
+        is_paused: bool,
+    ) -> Result<bool, Error> {
         let release = Statement::new(self.session.schema.expand(include_str!("sql/release.sql")));
         let release = release.bind(stored.producer_id.clone()).bind(stored.next_sequence.cast_signed()).bind(is_paused);
-        Ok(self.session.transact_one(vec![self.lease.fence(Some(cursor.next_sequence)), release]).await?.try_get(0)?)
+        Ok(self
+            .session
+            .transact_one(vec![self.lease.fence(Some(cursors.next_sequence())), release])
+            .await?
+            .try_get(0)?)
     }
 
     /// Returns the error for a journal that does not match Dwell's producer.
@@ -160,18 +172,22 @@ impl Tables<'_> {
     }
 }
 
-fn keep_provisional(cursor: &Cursor, results: &Results) -> Statement {
+fn keep_provisional(results: &Results) -> Statement {
     let sql = format!(
         "INSERT INTO outbox_provisional ({COLUMNS}, producer_id, next_sequence)
-        SELECT {COLUMNS}, $1, next_sequence FROM unnest($2, $3) AS sent (sent_id, next_sequence), LATERAL (
+        SELECT {COLUMNS}, ($1::text[])[producer], next_sequence
+        FROM unnest($2, $3, $4) AS sent (sent_id, producer, next_sequence), LATERAL (
             SELECT * FROM outbox WHERE id = sent_id
             OFFSET 0 -- Forces one index lookup per row.
         ) AS kept
         -- A missed row can be repeated.
-        ON CONFLICT (id) DO UPDATE SET producer_id = $1, next_sequence = excluded.next_sequence"
+        ON CONFLICT (id) DO UPDATE SET producer_id = excluded.producer_id, next_sequence = excluded.next_sequence"
     );
-    let (ids, positions): (Vec<i64>, Vec<i64>) = results.positions.iter().copied().unzip();
-    Statement::new(sql).bind(cursor.producer_id.clone()).bind(ids).bind(positions)
+    let producer_ids = Vec::from_iter(results.cursors.0.iter().map(|cursor| cursor.producer_id.clone()));
+    // PostgreSQL's arrays start at 1.
+    let positions = results.positions.iter().map(|&(id, index, sequence)| (id, index as i64 + 1, sequence));
+    let (ids, producers, sequences): (Vec<i64>, Vec<i64>, Vec<i64>) = positions.collect();
+    Statement::new(sql).bind(producer_ids).bind(ids).bind(producers).bind(sequences)
 }
 
 fn set_aside(results: &Results) -> Statement {

@@ -6,7 +6,8 @@ use dwell_client::{Client, ErrorReason};
 use tokio::time::sleep;
 
 use crate::backlog::Goal;
-use crate::batch::{Batch, Cursor, Results};
+use crate::batch::{Batch, Results};
+use crate::cursor::Cursors;
 use crate::error::Error;
 use crate::health::State;
 use crate::lease::LEASE_DURATION;
@@ -50,8 +51,9 @@ impl Tenure<'_> {
 
     async fn relay(&self, goal: Option<&Goal>) -> Result<(), Error> {
         let tables = &self.tables;
-        let (cursor, unfinished) = tables.journal().await?;
-        let mut cursor = self.recover(cursor, unfinished).await?;
+        let partitions = self.client.describe_namespace(self.client.namespace()).await?.partitions as usize;
+        let (cursors, unfinished) = tables.journal(partitions).await?;
+        let mut cursors = self.recover(cursors, unfinished).await?;
         // The previous tenure may have ended because PostgreSQL lost transactions.
         tables.frontier.reset().await;
         self.metrics.active.set(1);
@@ -62,8 +64,8 @@ impl Tenure<'_> {
         loop {
             if checked_at.elapsed() >= RESTORE_CHECK_INTERVAL {
                 // If a crash has undone the end of a batch, the planner is out of date.
-                let (stored, unfinished) = tables.journal().await?;
-                if stored != cursor || unfinished.is_some() {
+                let (stored, unfinished) = tables.journal(partitions).await?;
+                if stored != cursors || unfinished.is_some() {
                     return Err(Error::Superseded);
                 }
                 self.recover(stored, None).await?;
@@ -74,9 +76,9 @@ impl Tenure<'_> {
             }
             let batch = planner.next_batch(tables, self.client).await?;
             if let Some(batch) = &batch {
-                tables.begin(&cursor, batch).await?;
+                tables.begin(&cursors, batch).await?;
                 let (results, ()) =
-                    tokio::try_join!(self.complete(&mut cursor, batch), planner.read_ahead(tables, batch))?;
+                    tokio::try_join!(self.complete(&mut cursors, batch), planner.read_ahead(tables, batch))?;
                 planner.adapt(batch, &results);
                 if results.removed() > 0 {
                     progress_at = Instant::now();
@@ -84,7 +86,7 @@ impl Tenure<'_> {
             }
             // This follows the steps above, so that a lasting error in them does not alternate with it.
             if self.metrics.health.lock().enter(State::Relaying) {
-                tracing::info!(producer = %cursor.producer_id, "relaying the outbox");
+                tracing::info!(producer = %cursors.0[0].producer_id, "relaying the outbox");
             }
             if let Some(goal) = goal
                 && goal.is_reached(tables.session, tables.frontier).await?
@@ -98,36 +100,39 @@ impl Tenure<'_> {
         }
     }
 
-    /// Checks that Dwell's producer is where the journal expects it, completes an interrupted batch, and releases
+    /// Checks that Dwell's producers are where the journal expects them, completes an interrupted batch, and releases
     /// provisional rows.
-    async fn recover(&self, mut cursor: Cursor, batch: Option<Batch>) -> Result<Cursor, Error> {
-        let requests = batch.as_ref().map_or(0, |batch| batch.requests().count);
-        let expected = cursor.next_sequence..=cursor.next_sequence + requests as u64;
-        if !expected.contains(&self.client.producer(&cursor.producer_id).await?.next_sequence) {
-            return Err(self.tables.diverged(&cursor).await);
+    async fn recover(&self, mut cursors: Cursors, batch: Option<Batch>) -> Result<Cursors, Error> {
+        let parts = batch.as_ref().map_or_else(Vec::new, |batch| batch.requests(cursors.0.len()));
+        for (index, cursor) in cursors.0.iter().enumerate() {
+            let requests = parts.get(index).map_or(0, |requests| requests.count);
+            let expected = cursor.next_sequence..=cursor.next_sequence + requests as u64;
+            if !expected.contains(&self.client.producer(&cursor.producer_id).await?.next_sequence) {
+                return Err(self.tables.diverged(cursor).await);
+            }
         }
-        if let Some(batch) = batch {
-            self.complete(&mut cursor, &batch).await?;
+
+        if let Some(batch) = &batch {
+            self.complete(&mut cursors, batch).await?;
         }
-        provisional::release(&self.tables, self.client, &cursor).await?;
-        Ok(cursor)
+        provisional::release(&self.tables, self.client, &cursors).await?;
+        Ok(cursors)
     }
 
     /// Sends the journal's batch and removes it.
-    async fn complete(&self, cursor: &mut Cursor, batch: &Batch) -> Result<Results, Error> {
-        self.check_first_batch(cursor).await?;
-        let mut results = match sender::send(self.client, cursor, batch).await {
+    async fn complete(&self, cursors: &mut Cursors, batch: &Batch) -> Result<Results, Error> {
+        self.check_first_batch(cursors).await?;
+        let mut results = match sender::send(self.client, cursors, batch).await {
             Err(error) if error.reason() == Some(ErrorReason::SequenceReused) => {
-                return Err(self.tables.diverged(cursor).await);
+                return Err(self.tables.diverged(&cursors.0[0]).await);
             }
             result => result?,
         };
         // The client retries, so the batch may have reached a later restore.
-        self.check_first_batch(cursor).await?;
-        let is_provisional =
-            provisional::is_provisional(self.client, &cursor.producer_id, results.next_sequence).await?;
-        results.has_requeued = self.tables.finish(cursor, &results, is_provisional).await?;
-        cursor.next_sequence = results.next_sequence;
+        self.check_first_batch(cursors).await?;
+        let is_provisional = provisional::is_provisional(self.client, &results.cursors).await?;
+        results.has_requeued = self.tables.finish(cursors, &results, is_provisional).await?;
+        cursors.clone_from(&results.cursors);
         let Results { applied, missed, failed, .. } = &results;
         for (outcome, rows) in [("applied", applied.len()), ("missed", missed.len()), ("failed", failed.len())] {
             self.metrics.rows.with_label_values(&[outcome]).inc_by(rows as u64);
@@ -140,8 +145,10 @@ impl Tenure<'_> {
 
     /// Fails if a producer's first batch would overtake rows that Dwell has lost. Any restore accepts that batch, whereas
     /// the sequence numbers of later ones reveal the loss.
-    async fn check_first_batch(&self, cursor: &Cursor) -> Result<(), Error> {
-        if cursor.next_sequence == 1 && provisional::is_any_lost(self.tables.session, self.client).await? {
+    async fn check_first_batch(&self, cursors: &Cursors) -> Result<(), Error> {
+        if let Some(cursor) = cursors.0.iter().find(|cursor| cursor.next_sequence == 1)
+            && provisional::is_any_lost(self.tables.session, self.client).await?
+        {
             return Err(self.tables.diverged(cursor).await);
         }
         Ok(())

@@ -103,7 +103,9 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox_journal (
     request_rows integer,
     clock_offset_ms bigint,
     lease_id text,
-    lease_expires_at timestamptz
+    lease_expires_at timestamptz,
+    -- In a partitioned namespace, the next number of each partition's producer. `next_sequence` then counts the requests of all.
+    partition_sequences bigint[]
 );
 -- Compressing the IDs takes longer than writing them.
 ALTER TABLE {schema}.outbox_journal ALTER row_ids SET STORAGE EXTERNAL;

@@ -41,3 +41,6 @@ IF version < 3 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
     -- A relay that is still running would ignore the new columns. Without this function, it cannot begin a batch.
     DROP FUNCTION IF EXISTS {schema}.outbox_fence;
 END IF;
+
+-- The fourth version added partitioned namespaces.
+ALTER TABLE IF EXISTS {schema}.outbox_journal ADD IF NOT EXISTS partition_sequences bigint[];

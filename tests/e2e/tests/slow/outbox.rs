@@ -4,6 +4,7 @@ mod connection;
 mod documented_access;
 mod failures;
 mod fixture;
+mod partitions;
 mod shared_database;
 
 use std::time::Duration;
