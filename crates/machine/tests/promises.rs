@@ -60,6 +60,11 @@ proptest! {
     }
 
     #[test]
+    fn every_promise_holds_in_a_partition(scenario in scenario::in_a_partition()) {
+        check(&scenario)?;
+    }
+
+    #[test]
     fn every_promise_holds_around_an_opening(scenario in scenario::around_an_opening()) {
         check(&scenario)?;
     }

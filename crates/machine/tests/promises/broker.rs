@@ -17,6 +17,8 @@ pub struct Broker {
     log: Vec<(u64, Command)>,
     /// The number of sequence numbers that bulk reschedules may have used up without creating a message.
     gaps_max: u64,
+    /// The distance between consecutive sequence numbers.
+    stride: u64,
 }
 
 fn queues() -> [(Place, String); 3] {
@@ -28,14 +30,18 @@ fn queues() -> [(Place, String); 3] {
 }
 
 impl Broker {
-    pub fn new(settings: &QueueSettings) -> Broker {
+    pub fn new(settings: &QueueSettings, partition: Option<Partition>) -> Broker {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
         let now_ms = if settings.calendar.is_empty() { 1000 } else { START_MS };
         let mut calendar = DailyHour::default();
         let declare_calendar = calendar.open_at(8);
+        let stride = partition.map_or(1, |partition| partition.count.into());
         let mut broker =
-            Broker { machine, store, now_ms, trace: Trace::default(), calendar, log: Vec::new(), gaps_max: 0 };
+            Broker { machine, store, now_ms, trace: Trace::default(), calendar, log: Vec::new(), gaps_max: 0, stride };
+        if partition.is_some() {
+            broker.apply(Command::AdvanceIds(AdvanceIds { partition, ..AdvanceIds::default() }));
+        }
         broker.apply(declare_calendar);
         let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(QUEUE.into()) });
         let wait = QueueSettings { message_ttl_ms: 1500, dead_letter, history: settings.history, ..Default::default() };
@@ -71,8 +77,10 @@ impl Broker {
         {
             self.gaps_max += counts.mutated + counts.skipped.superseded;
         }
-        while let Some(gaps) = (0..=self.gaps_max).find(|gaps| !self.history(last_sequence + gaps + 1).is_empty()) {
-            last_sequence += gaps + 1;
+        while let Some(gaps) =
+            (0..=self.gaps_max).find(|gaps| !self.history(last_sequence + (gaps + 1) * self.stride).is_empty())
+        {
+            last_sequence += (gaps + 1) * self.stride;
             self.gaps_max -= gaps;
         }
         let step = Step {
@@ -215,7 +223,10 @@ impl Broker {
         self.apply(Command::DeleteCalendar(DeleteCalendar { calendar: CALENDAR.into() }));
         self.now_ms += 60_000;
         (0..5).for_each(|_| drop(self.apply(Command::Release(Release::default()))));
-        let tables = self.store.rows().map(|row| row.0).filter(|table| *table != Table::Zones);
+        let tables =
+            self.store.rows().map(|row| row.0).filter(|table| ![Table::Zones, Table::TopologyChanges].contains(table));
+        // A partition deletes no calendar.
+        let tables = tables.filter(|table| self.stride == 1 || *table != Table::Calendars);
         assert_eq!(tables.collect::<Vec<_>>(), [Table::Meta], "rows have leaked");
         self.trace
     }

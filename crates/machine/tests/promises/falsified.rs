@@ -14,7 +14,7 @@ fn run(settings: QueueSettings, jobs: &[Job], then: &[Op]) -> Trace {
     let history = Some(HistorySettings { all_messages: true, ..Default::default() });
     let settings = QueueSettings { history, lease_timeout_ms: 60_000, ..settings };
     let ops = jobs.iter().map(|job| Op::Publish(*job, 1)).chain(then.iter().cloned()).collect();
-    simulation::run(&Scenario { settings, workers: vec![(Kind::Receive, 1)], ops })
+    simulation::run(&Scenario { settings, workers: vec![(Kind::Receive, 1)], ops, partition: None })
 }
 
 /// Acknowledges three jobs of one group, and then one of another.

@@ -24,6 +24,8 @@ pub struct Scenario {
     /// The kind of each worker, and its number of handlers.
     pub workers: Vec<(Kind, usize)>,
     pub ops: Vec<Op>,
+    /// If this is set, messages reach the consumers only when a coordinator takes them.
+    pub partition: Option<Partition>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -222,7 +224,7 @@ pub fn any_scenario() -> impl Strategy<Value = Scenario> {
     let focus = (weighted(0.35), weighted(0.25), weighted(0.2));
     (vec(op(), 1..100), vec(worker, 1..4), settings(), focus).prop_map(|(mut ops, workers, settings, focus)| {
         ops.iter_mut().for_each(|op| concentrate(op, focus));
-        Scenario { settings, workers, ops }
+        Scenario { settings, workers, ops, partition: None }
     })
 }
 
@@ -237,7 +239,7 @@ pub fn upcoming_conflicts() -> impl Strategy<Value = Scenario> {
         let history = Some(HistorySettings { all_messages: true, ..Default::default() });
         let settings = QueueSettings { group_concurrency_max, history, lease_timeout_ms: 2000, ..Default::default() };
         let ops = ops.into_iter().flat_map(|op| [op, Op::Measure(750)]).collect();
-        Scenario { settings, workers: vec![(Kind::Prefetch, 1)], ops }
+        Scenario { settings, workers: vec![(Kind::Prefetch, 1)], ops, partition: None }
     })
 }
 
@@ -256,6 +258,26 @@ pub fn around_an_opening() -> impl Strategy<Value = Scenario> {
             scenario.ops.insert(index.min(scenario.ops.len()), change);
         }
         scenario
+    })
+}
+
+/// Returns scenarios for the first of three partitions, without the settings that a coordinator refuses.
+pub fn in_a_partition() -> impl Strategy<Value = Scenario> {
+    let restrict = |settings: &mut QueueSettings| {
+        settings.rate_limit = None;
+        settings.concurrency_max = 0;
+        settings.single_active_consumer = false;
+    };
+    any_scenario().prop_map(move |mut scenario| {
+        restrict(&mut scenario.settings);
+        for op in &mut scenario.ops {
+            if let Op::Send(command) = op
+                && let Command::UpdateQueue(update) = &mut **command
+            {
+                restrict(&mut update.settings);
+            }
+        }
+        Scenario { partition: Some(Partition { index: 0, count: 3 }), ..scenario }
     })
 }
 

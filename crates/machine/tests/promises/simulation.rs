@@ -27,11 +27,23 @@ struct Process {
     demand: Option<usize>,
     /// Whether a receive request has found nothing and has not been woken.
     is_blocked: bool,
+    /// What a partition has last reported to the coordinator.
+    pull: Option<PullStatus>,
 }
 
 impl Worker {
     fn credit(&self) -> usize {
         self.handlers + usize::from(self.kind != Kind::OnDemand)
+    }
+
+    /// Returns the `Take` that a coordinator would send, given only what the partition has reported.
+    fn next_take(&self, attachment: u64) -> Option<Take> {
+        let consumer = self.process.consumer?;
+        let status = self.process.pull.filter(|status| !status.is_isolated)?;
+        let room = self.credit().saturating_sub(status.held as usize).min(self.process.demand.unwrap_or(usize::MAX));
+        let is_idle = status.has_suspect && status.held == 0;
+        let count = if is_idle { 1 } else { room as u32 };
+        (room > 0 && (is_idle || status.has_ready)).then_some(Take { consumer, attachment, count, is_idle })
     }
 
     fn leases(&self) -> impl Iterator<Item = Lease> {
@@ -46,13 +58,16 @@ struct Simulation {
     tokens: BTreeMap<u64, u64>,
     /// The leases of workers that another job has crashed.
     victims: BTreeSet<Lease>,
+    is_partition: bool,
 }
 
 pub fn run(scenario: &Scenario) -> Trace {
     let worker = |&(kind, handlers)| Worker { kind, handlers, jobs: Vec::new(), process: Process::default() };
-    let broker = Broker::new(&scenario.settings);
+    let broker = Broker::new(&scenario.settings, scenario.partition);
     let workers = scenario.workers.iter().map(worker).collect();
-    let mut simulation = Simulation { broker, workers, tokens: BTreeMap::new(), victims: BTreeSet::new() };
+    let is_partition = scenario.partition.is_some();
+    let mut simulation =
+        Simulation { broker, workers, tokens: BTreeMap::new(), victims: BTreeSet::new(), is_partition };
     // The final wait shows the consequences of the last operations.
     for op in [Op::Connect(0)].iter().chain(&scenario.ops).chain(&[Op::Wait(4000)]) {
         simulation.perform(op);
@@ -162,7 +177,8 @@ impl Simulation {
             queue: QUEUE.into(),
             consumer_id: worker.to_string(),
             attachment: worker as u64,
-            credit: it.credit() as u32,
+            credit: if self.is_partition { 0 } else { it.credit() as u32 },
+            is_pulled: self.is_partition,
             session_timeout_ms: 2000,
             holding: it.leases().collect(),
             is_new_client: !std::mem::replace(&mut it.process.has_connected, true),
@@ -182,6 +198,7 @@ impl Simulation {
         let leases = it.leases().collect::<Vec<_>>();
         if it.kind != Kind::Amqp {
             let started = it.leases().take(it.handlers).map(|lease| lease.token).max().or(Some(0));
+            let started = started.filter(|_| !self.is_partition);
             return self.send(worker, Command::Detach(Detach { started, ..detach }));
         }
         self.send(worker, Command::SetCredit(SetCredit { consumer, attachment, credit: 0, cancel: true }));
@@ -207,7 +224,14 @@ impl Simulation {
             && let count @ 1.. = it.handlers.saturating_sub(it.jobs.len() + *demand)
         {
             *demand += count;
-            self.send(worker, Command::Demand(Demand { consumer, attachment: worker as u64, count: count as u32 }));
+            if !self.is_partition {
+                self.send(worker, Command::Demand(Demand { consumer, attachment: worker as u64, count: count as u32 }));
+            }
+        }
+
+        while let Some(take) = self.workers[worker].next_take(worker as u64) {
+            assert!(self.broker.trace.steps.len() < STEPS_MAX, "the coordinator is spinning on {take:?}");
+            self.send(worker, Command::Take(take));
         }
     }
 
@@ -238,7 +262,9 @@ impl Simulation {
                 }
                 Effect::Wake { queue } if queue == self.broker.last().view.id => {
                     self.workers.iter_mut().for_each(|it| it.process.is_blocked = false);
+                    self.workers.iter_mut().flat_map(|it| &mut it.process.pull).for_each(|it| it.has_ready = true);
                 }
+                Effect::Pulled { attachment, status } => self.workers[attachment as usize].process.pull = Some(status),
                 _ => {}
             }
         }
@@ -272,6 +298,8 @@ impl Simulation {
             let held: Vec<u64> = it.leases().filter_map(valid).collect();
             assert!(held.len() <= it.credit(), "a worker holds more than its credit");
             let has_room = it.process.consumer.is_some() && held.len() < it.credit() && it.process.demand != Some(0);
+            // A `Take` that is about to be sent has its chance in the next step.
+            let has_room = has_room && it.next_take(0).is_none();
             free.extend((has_room || it.process.is_blocked).then_some(held));
         }
         let running = self.workers.iter().flat_map(|it| &it.jobs).map(|job| job.0).collect();
