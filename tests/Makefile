@@ -10,10 +10,10 @@ rabbitmqadmin: setup-rabbitmqadmin ## test the management API with rabbitmqadmin
 	RABBITMQADMIN_V2=$(TOOLS_DIR)/rabbitmqadmin/bin/rabbitmqadmin $(MAKE) http ARGS=test_management_tools.py
 
 # This shares the build of the tests. A release build would lack openraft's assertions.
-simulation: setup-build ## simulate clusters: SEEDS (1000) from FIRST (1), NAMESPACES (SEEDS/6) with namespaces, FRESH (0) random seeds
+simulation: setup-build ## simulate clusters: SEEDS (1000) from FIRST (1), NAMESPACES and PARTITIONED (SEEDS/6 each), FRESH (0) random seeds
 	$(CARGO) build $(EVERYTHING) --bin simulate --bin simulate-seeds --example failover
 	$(TARGET)/debug/simulate-seeds --seeds $(or $(SEEDS),1000) --first $(or $(FIRST),1) --fresh $(or $(FRESH),0) \
-		$(if $(NAMESPACES),--namespaces $(NAMESPACES))
+		$(if $(NAMESPACES),--namespaces $(NAMESPACES)) $(if $(PARTITIONED),--partitioned $(PARTITIONED))
 
 # Coverage counters prevent inlining across codegen units.
 fuzz: setup-build ## fuzz the parsers of untrusted input: SECONDS (60) for each of TARGETS (all)

@@ -149,14 +149,16 @@ impl Cluster {
         }
     }
 
-    /// Selects the namespace under test. Subsequent leader, status and digest queries refer to it.
-    pub fn enter(&self, namespace: &str) {
-        self.entered.get_or_init(|| self.client.with_namespace(namespace));
+    /// Selects the namespace under test, or one of its partitions. Subsequent leader, status and digest queries refer
+    /// to that Raft group.
+    pub fn enter(&self, group: &str) {
+        self.entered.get_or_init(|| self.client.with_namespace(group));
     }
 
     /// Returns the name of the namespace under test.
     pub fn namespace(&self) -> &str {
-        self.client().namespace()
+        let group = self.client().namespace();
+        group.split_once('#').map_or(group, |(namespace, _)| namespace)
     }
 
     pub(crate) fn has_namespaces(&self) -> bool {

@@ -17,11 +17,14 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the nodes that hold the namespace under test. Call this before the fault, which may hide them.
+///
+/// Returns none for a partitioned namespace, because no single majority can serve all of its partitions.
 pub(super) async fn replicas(cluster: &Cluster) -> Result<Vec<NodeId>, HarnessError> {
     if !cluster.has_namespaces() {
         return Ok(cluster.members());
     }
-    Ok(cluster.client().describe_namespace(cluster.namespace()).await?.node_ids)
+    let namespace = cluster.client().describe_namespace(cluster.namespace()).await?;
+    Ok(if namespace.partitions == 0 { namespace.node_ids } else { Vec::new() })
 }
 
 /// Checks that some connected majority of `replicas`, if there is one, confirms and delivers a message through each of

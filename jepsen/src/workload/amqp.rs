@@ -150,7 +150,10 @@ async fn publish(actor: &mut Actor, connection: u64, channel: &mut dyn Channel, 
     };
     let count = actor.random.random_range(1..=4);
     let messages: Vec<(u64, Route)> = (0..count).map(|_| (actor.next_message(), route(actor))).collect();
-    let envelopes = messages.iter().map(|&(message, route)| envelope(message, route)).collect();
+    let envelopes = messages
+        .iter()
+        .map(|&(message, route)| envelope(message, mode.message_id(messages[0].0, message), route))
+        .collect();
     let publishing = async {
         channel.publish(envelopes).await?;
         match mode {
@@ -184,8 +187,8 @@ fn route(actor: &mut Actor) -> Route {
     }
 }
 
-fn envelope(message: u64, route: Route) -> Envelope {
-    let properties = BasicProperties::default().with_message_id(message.to_string().into());
+fn envelope(message: u64, message_id: String, route: Route) -> Envelope {
+    let properties = BasicProperties::default().with_message_id(message_id.into());
     let (exchange, routing_key, properties) = match route {
         Route::Direct => ("", WORK, properties),
         Route::Parked(delay_ms) => ("", PARKING, properties.with_expiration(delay_ms.to_string().into())),

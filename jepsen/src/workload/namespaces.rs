@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use dwell_client::{Client, Error};
 use dwell_proto::DEFAULT_NAMESPACE;
 
-pub use self::layout::{MAIN, REPLICAS};
+pub use self::layout::{MAIN, PARTITIONS, REPLICAS};
 pub use self::retry::persist;
 
 pub use self::neighbours::Neighbours;

@@ -16,7 +16,7 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 pub(super) async fn declare(client: &Client) -> Result<(), Error> {
     client.declare_queue(PARKED, QueueSettings::default()).await?;
     let message = PublishMessage::new(PARKED, "parked").delay(Duration::from_millis(DAY_MS.unsigned_abs()));
-    client.publish((0..MESSAGES).map(|_| message.clone()).collect()).await.map(drop)
+    client.publish((0..MESSAGES).map(|number| message.clone().message_id(number.to_string())).collect()).await.map(drop)
 }
 
 /// Reschedules all messages in the queue to midnight on one of two fixed future dates. About half of the calls pick the

@@ -106,10 +106,11 @@ pub(super) async fn declare(workload: &Workload, client: &Client, recorder: &Rec
         client.bind(Binding::to_queue(FAN, queue)).await?;
     }
     let fan = ExchangeFacts { name: FAN.into(), queues: FAN_QUEUES.map(String::from).to_vec() };
-    recorder.topology(Topology { queues, exchanges: vec![fan] });
+    let partitions = client.describe_namespace(client.namespace()).await?.partitions;
+    recorder.topology(Topology { queues, exchanges: vec![fan], partitions });
     for schedule in schedules(workload.schedules) {
-        let message =
-            PublishMessage::new(&schedule.queue, body(schedule.message, 8)).message_id(schedule.message.to_string());
+        let message_id = format!("{{{}}}{}", schedule.schedule, schedule.message);
+        let message = PublishMessage::new(&schedule.queue, body(schedule.message, 8)).message_id(message_id);
         let definition = ScheduleDefinition::every(Duration::from_millis(schedule.every_ms))
             .misfire_after(Duration::from_millis(schedule.misfire_after_ms))
             .message(message);

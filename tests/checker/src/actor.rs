@@ -141,7 +141,9 @@ impl Actor {
     pub async fn transact(&self, delivery: &Delivery, messages: Vec<Publication>, max_wait: Duration) -> bool {
         let mut transaction = Transaction::new().ack(delivery);
         for message in &messages {
-            transaction = transaction.publish(envelope(message, self.body_bytes_min));
+            // A transaction must stay in one partition.
+            let message_id = format!("{{{}}}{}", delivery.message.message_id, message.message);
+            transaction = transaction.publish(envelope(message, self.body_bytes_min).message_id(message_id));
         }
         let call = Call::Transact { leases: vec![to_lease(delivery)], messages };
         self.perform(call, max_wait, self.client.transact(transaction), |published| {
@@ -222,7 +224,7 @@ fn envelope(publication: &Publication, body_bytes_min: usize) -> PublishMessage 
     // Derive the size from the message number, so that sizes vary but a resent message is identical.
     let bytes = body_bytes_min + usize::try_from(publication.message % 5).unwrap_or(0) * 50;
     let mut message = PublishMessage::new(&publication.to, body(publication.message, bytes))
-        .message_id(publication.message.to_string())
+        .message_id(publication.message_id())
         .priority(publication.priority);
     if publication.through_exchange {
         message = message.exchange(&publication.to).mandatory();

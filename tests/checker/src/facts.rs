@@ -39,6 +39,8 @@ pub struct Facts<'h> {
     pub queues: BTreeMap<&'h str, &'h QueueFacts>,
     /// The declared exchanges.
     pub exchanges: BTreeMap<&'h str, &'h ExchangeFacts>,
+    /// The number of partitions, or 0 in an ordinary namespace.
+    pub partitions: u32,
     /// The schedules that clients attempted to declare, each with its final firing count, if known.
     pub schedules: Vec<(&'h ScheduleFacts, Option<u64>)>,
     /// The time at which each queue's final contents were read, after all faults had healed. Queues that were not read
@@ -174,10 +176,21 @@ impl<'h> Facts<'h> {
         facts
     }
 
+    /// Returns the partition of a message ID. An ordinary namespace counts as one partition.
+    pub fn partition_of_id(&self, message_id: &str) -> usize {
+        dwell_partitions::partition_of_key(message_id, self.partitions.max(1) as usize)
+    }
+
+    /// Returns the partition that has stored a sequence number.
+    pub fn partition_of_sequence(&self, sequence: u64) -> usize {
+        (sequence % u64::from(self.partitions.max(1))) as usize
+    }
+
     fn read_cluster_events(&mut self, history: &'h History) {
         for event in &history.events {
             match &event.value {
                 Value::ClusterEvent(ClusterEvent::Topology(topology)) => {
+                    self.partitions = topology.partitions;
                     self.queues.extend(topology.queues.iter().map(|queue| (queue.name.as_str(), queue)));
                     self.exchanges.extend(topology.exchanges.iter().map(|exchange| (exchange.name.as_str(), exchange)));
                 }

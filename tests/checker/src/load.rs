@@ -81,7 +81,7 @@ impl Load {
         owner.declare_queue(self.queue, settings).await?;
         let recorder = Recorder::with_clock(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
         let queue = QueueFacts { name: self.queue.into(), lease_timeout_ms: WORK_TIMEOUT_MS, ..QueueFacts::default() };
-        recorder.topology(Topology { queues: vec![queue], exchanges: Vec::new() });
+        recorder.topology(Topology { queues: vec![queue], ..Topology::default() });
         let mut processes = 0;
         let mut actor = |client: &Client| {
             processes += 1;

@@ -40,6 +40,10 @@ struct Arguments {
     #[arg(long)]
     namespaces: bool,
 
+    /// Give the namespace of the workload three partitions. Any node can then fail while it coordinates a call
+    #[arg(long, requires = "namespaces", conflicts_with = "epilogue")]
+    partitioned: bool,
+
     /// Introduce a deliberate defect, to verify that the checkers detect it
     #[arg(long)]
     sabotage: Option<Sabotage>,
@@ -126,6 +130,7 @@ fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
         seed: arguments.seed,
         faults: !arguments.without_faults,
         namespaces: arguments.namespaces,
+        is_partitioned: arguments.partitioned,
         sabotage: arguments.sabotage,
         epilogue: arguments.epilogue,
         scenarios: arguments.scenarios.clone(),

@@ -30,7 +30,11 @@ struct Arguments {
     #[arg(long)]
     namespaces: Option<u64>,
 
-    /// Number of additional random seeds. Each seed is printed and then run twice: with and without namespaces
+    /// Number of seeds to run with a partitioned namespace, starting at `--first`. Default: one sixth of `--seeds`
+    #[arg(long)]
+    partitioned: Option<u64>,
+
+    /// Number of additional random seeds. Each seed is printed and then run in each of those three ways
     #[arg(long, default_value_t = 0)]
     fresh: u64,
 
@@ -54,13 +58,13 @@ struct Arguments {
 /// The parameters of a simulation run. The `Display` output is the command-line arguments needed to reproduce the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Seed {
-    namespaces: bool,
+    options: &'static str,
     number: u64,
 }
 
 impl fmt::Display for Seed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}{}", self.number, if self.namespaces { " --namespaces" } else { "" })
+        write!(formatter, "{}{}", self.number, self.options)
     }
 }
 
@@ -86,12 +90,13 @@ fn main() -> anyhow::Result<ExitCode> {
     if !fresh.is_empty() {
         println!("fresh seeds: {fresh:?}");
     }
-    let some = |count: u64, namespaces| {
+    let some = |count: u64, options| {
         let numbers = fresh.iter().copied().chain(arguments.first..arguments.first + count);
-        numbers.map(move |number| Seed { namespaces, number })
+        numbers.map(move |number| Seed { options, number })
     };
-    let with_namespaces = some(arguments.namespaces.unwrap_or(arguments.seeds / 6), true);
-    let seeds: Vec<Seed> = with_namespaces.chain(some(arguments.seeds, false)).collect();
+    let with_namespaces = some(arguments.namespaces.unwrap_or(arguments.seeds / 6), " --namespaces");
+    let partitioned = some(arguments.partitioned.unwrap_or(arguments.seeds / 6), " --namespaces --partitioned");
+    let seeds: Vec<Seed> = partitioned.chain(with_namespaces).chain(some(arguments.seeds, "")).collect();
     let jobs = arguments.jobs.map_or_else(std::thread::available_parallelism, |jobs| {
         Ok(jobs.try_into().unwrap_or(std::num::NonZero::<usize>::MIN))
     })?;

@@ -14,7 +14,7 @@ use dwell_checker::history::{History, Recorder};
 use dwell_client::{BrowseOptions, Client, ClientOptions, MessageState};
 use dwell_jepsen::scenarios::Scenario;
 use dwell_jepsen::workload::Workload;
-use dwell_jepsen::workload::namespaces::{MAIN, Neighbours, check_settled, persist, restore};
+use dwell_jepsen::workload::namespaces::{MAIN, Neighbours, PARTITIONS, check_settled, persist, restore};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -77,6 +77,8 @@ pub struct Trial {
     pub faults: bool,
     /// Whether the workload runs in a namespace that has replicas on only some of the nodes.
     pub namespaces: bool,
+    /// Whether that namespace has partitions.
+    pub is_partitioned: bool,
     /// The deliberate defect to introduce, if any.
     pub sabotage: Option<Sabotage>,
     /// The fault to inject at the end of the run. Overrides the random choice.
@@ -190,14 +192,15 @@ impl Trial {
         let gateways =
             SimulatedGateways { nodes: hosts.clone(), virtual_host: if self.namespaces { MAIN } else { "/" } };
         let workload = Workload::new(random.random(), pace.load, PROCESSES, pace.rate, Arc::new(gateways));
-        let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
+        let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults && !self.is_partitioned));
         let drawn = draw_scenario(&mut random).filter(|_| self.faults && epilogue.is_none());
         let scenarios = if self.scenarios.is_empty() { Vec::from_iter(drawn) } else { self.scenarios.clone() };
         let observed_jobs = Arc::new(Mutex::new(Vec::new()));
         let clients = Clients {
             seed: self.seed,
+            partitions: if self.is_partitioned { PARTITIONS } else { 0 },
             workload,
-            jobs: Jobs::draw(&mut random, pace.load, hosts.clone()),
+            jobs: Jobs::draw(&mut random, pace.load, hosts.clone(), self.is_partitioned),
             observed_jobs: observed_jobs.clone(),
             epilogue,
             scenarios,
@@ -252,6 +255,8 @@ impl Trial {
 /// The client side of a run, which executes on its own simulated host.
 struct Clients {
     seed: u64,
+    /// The number of partitions in the workload's namespace, or 0.
+    partitions: u32,
     workload: Workload,
     jobs: Jobs,
     observed_jobs: Arc<Mutex<Vec<Observations>>>,
@@ -289,9 +294,10 @@ impl Clients {
         let clients = (0..PROCESSES).map(|number| connect(&nodes, options.clone().follow_leader(number > 0)));
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
         let administrator = connect(&nodes, options)?;
-        let mut neighbours = persist("creating the namespaces", || Neighbours::create(&administrator, true))
-            .await
-            .map_err(anyhow::Error::msg)?;
+        let mut neighbours =
+            persist("creating the namespaces", || Neighbours::create(&administrator, true, self.partitions))
+                .await
+                .map_err(anyhow::Error::msg)?;
         sleep(ARRIVAL).await;
         self.prepare(&administrator).await?;
 
@@ -360,7 +366,9 @@ impl Clients {
     }
 
     async fn conclude(&self, client: &Client) -> anyhow::Result<()> {
-        self.compare(client).await?;
+        // The history has room for the digests of one Raft group. The check of the namespaces compares all others.
+        let group = if self.partitions == 0 { client.namespace().to_owned() } else { format!("{MAIN}#0") };
+        self.compare(&client.with_namespace(group)).await?;
         for scenario in &self.scenarios {
             let placement = persist("listing the members", || client.placement()).await.map_err(anyhow::Error::msg)?;
             let members: Vec<u64> = placement.nodes.iter().map(|node| node.node_id).collect();

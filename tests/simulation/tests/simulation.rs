@@ -37,7 +37,7 @@ fn simulate_after_a_killed_run(seed: u64, more: &[&str]) -> Output {
 
 #[test]
 fn a_seed_gives_the_same_run_each_time() {
-    let fingerprints = [(1, &[][..]), (1, &["--namespaces"])].map(|(seed, more)| {
+    let fingerprints = [(1, &[][..]), (1, &["--namespaces", "--partitioned"])].map(|(seed, more)| {
         let [first, second] = [simulate, simulate_after_a_killed_run].map(|simulate| {
             let run = simulate(seed, more);
             assert!(run.status.success(), "{run:?}");

@@ -100,6 +100,10 @@ pub struct RunArguments {
     /// Run the workload in a namespace that is replicated on three of the nodes, alongside other namespaces
     #[arg(long)]
     pub namespaces: bool,
+
+    /// Give that namespace three partitions
+    #[arg(long, requires = "namespaces")]
+    pub partitioned: bool,
 }
 
 #[derive(Debug, Clone, Args)]

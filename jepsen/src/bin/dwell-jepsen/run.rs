@@ -19,7 +19,7 @@ use dwell_jepsen::harness::{
 use dwell_jepsen::report::write_all;
 use dwell_jepsen::scenarios::Scenario;
 use dwell_jepsen::workload::Workload;
-use dwell_jepsen::workload::namespaces::{MAIN, Neighbours};
+use dwell_jepsen::workload::namespaces::{MAIN, Neighbours, PARTITIONS};
 use futures::FutureExt as _;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
@@ -47,6 +47,7 @@ pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<
         selection: select(arguments)?,
         scenarios: arguments.scenarios.clone(),
         in_namespace: arguments.namespaces,
+        is_partitioned: arguments.partitioned,
         pace: if arguments.together { Pace::FAST } else { Pace::USUAL },
         seed: arguments.common.seed.unwrap_or_else(rand::random),
         time_limit: arguments.time_limit,
@@ -94,6 +95,8 @@ pub struct PlannedRun {
     pub pace: Pace,
     /// Whether the workload runs in its own namespace.
     pub in_namespace: bool,
+    /// Whether that namespace has partitions.
+    pub is_partitioned: bool,
     pub seed: u64,
     /// The duration of the workload.
     pub time_limit: Duration,
@@ -209,9 +212,13 @@ impl Act {
         if planned.in_namespace {
             let corruptions = !planned.scenarios.is_empty()
                 || Fault::all().iter().any(|fault| fault.is_corruption() && plan.count(*fault) > 0);
-            let created = Neighbours::create(&clients(cluster)?[0], !corruptions).await;
+            let partitions = if planned.is_partitioned { PARTITIONS } else { 0 };
+            let client = &clients(cluster)?[0];
+            let created = Neighbours::create(client, !corruptions, partitions).await;
             neighbours = Some(created.context("cannot create the namespaces")?);
-            cluster.enter(MAIN);
+            // Faults aim at the leader of one partition.
+            let groups = client.groups_of(MAIN).await?;
+            cluster.enter(&groups[seed as usize % groups.len()].name);
         }
         let clients = clients(cluster)?;
         workload.prepare(&clients[0], recorder).await.context("cannot declare the workload's queues")?;

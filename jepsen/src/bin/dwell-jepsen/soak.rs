@@ -61,6 +61,7 @@ pub async fn soak(arguments: &SoakArguments, sandbox: &Sandbox) -> anyhow::Resul
                 selection: Selection::Alone(faults.to_vec()),
                 pace: PACE,
                 in_namespace: false,
+                is_partitioned: false,
                 seed: seed.wrapping_add(outcomes.len() as u64),
                 time_limit: ROUND,
                 directory: common.directory.join(format!("round-{}", outcomes.len() + 1)),

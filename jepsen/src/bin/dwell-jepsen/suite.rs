@@ -26,6 +26,8 @@ const OVERHEAD: Duration = Duration::from_secs(15);
 
 /// The name of the run that executes the scenarios.
 const SCENARIOS: &str = "scenarios";
+/// The name of the run whose namespace has partitions.
+const PARTITIONED: &str = "partitioned-mixed";
 /// Typical duration of a scenario.
 const SCENARIO: Duration = Duration::from_secs(10);
 
@@ -123,7 +125,18 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
             let directory = arguments.common.directory.join(format!("{:02}-{name}", outcomes.len() + 1));
             let pace = if arguments.short { Pace::FAST } else { Pace::USUAL };
             let scenarios = if name == SCENARIOS { scenarios(arguments.short, seed) } else { Vec::new() };
-            let planned = PlannedRun { name, selection, scenarios, pace, in_namespace, seed, time_limit, directory };
+            let is_partitioned = name == PARTITIONED;
+            let planned = PlannedRun {
+                name,
+                selection,
+                scenarios,
+                pace,
+                in_namespace,
+                is_partitioned,
+                seed,
+                time_limit,
+                directory,
+            };
             let outcome = once(&arguments.common, &planned, sandbox).await?;
             print!("{}", outcome.text());
             // On a slow machine, the last faults of a group would otherwise never be tested.
@@ -175,12 +188,13 @@ fn round_of_runs(short: bool, in_namespace: bool) -> Vec<Run> {
     alone.chain(several).collect()
 }
 
-fn namespace_runs(short: bool) -> [Run; 3] {
+fn namespace_runs(short: bool) -> [Run; 4] {
     let time_limit = if short { MIXED_SHORT } else { MIXED };
     let mixed = ("namespaces-mixed".to_owned(), mix(mixable_with_right_majority(), true), time_limit);
+    let partitioned = (PARTITIONED.to_owned(), mixed.1.clone(), time_limit);
     let count = u32::try_from(scenarios(short, 0).len()).unwrap_or(1);
     let staged = (SCENARIOS.to_owned(), Selection::Alone(Vec::new()), SCENARIO * count);
-    [in_turn("namespaces".to_owned(), &NAMESPACE_FAULTS, short), mixed, staged]
+    [in_turn("namespaces".to_owned(), &NAMESPACE_FAULTS, short), mixed, partitioned, staged]
 }
 
 /// Returns the scenarios to run: one from each class if `short` is set, and all of them otherwise.

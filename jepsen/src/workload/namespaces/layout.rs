@@ -3,6 +3,9 @@
 /// The namespace in which the workload runs.
 pub const MAIN: &str = "main";
 
+/// The number of its partitions, if it has any.
+pub const PARTITIONS: u32 = 3;
+
 /// The initial number of replicas per namespace.
 pub const REPLICAS: u32 = 3;
 

@@ -50,12 +50,15 @@ impl Neighbours {
     /// Creates the background namespaces and the workload's namespace.
     ///
     /// `with_single` adds a namespace with one replica, and must be false if the run injects corruption.
+    /// The workload's namespace gets this many `partitions`, unless that is 0.
     ///
     /// # Errors
     /// Returns the error of the first call that fails.
-    pub async fn create(client: &Client, with_single: bool) -> Result<Neighbours, Error> {
+    pub async fn create(client: &Client, with_single: bool, partitions: u32) -> Result<Neighbours, Error> {
         let replicas = |replicas| NamespaceSettings::default().replicas(replicas);
-        client.create_namespace(MAIN, replicas(REPLICAS)).await?;
+        let mut main = replicas(REPLICAS);
+        main.partitions = partitions;
+        client.create_namespace(MAIN, main).await?;
         client.create_namespace(QUIET, replicas(REPLICAS)).await?;
         create_transient(client).await?;
         if with_single {
@@ -143,6 +146,14 @@ pub(crate) async fn write_and_compare(client: &Client) -> Result<(), String> {
         client.publish_one(PublishMessage::new(LAST, "")).await
     };
     persist(&format!("writing to `{name}`"), writing).await?;
+    for group in persist(&format!("describing `{name}`"), || client.groups_of(name)).await? {
+        compare(&client.with_namespace(group.name)).await?;
+    }
+    Ok(())
+}
+
+async fn compare(client: &Client) -> Result<(), String> {
+    let name = client.namespace();
     let fetching = || async {
         let digest = client.digest().await?;
         digest.nodes.iter().try_for_each(|node| node.result.clone().map(drop))?;

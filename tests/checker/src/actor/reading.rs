@@ -81,7 +81,7 @@ async fn read_all(client: &Client, queue: &str) -> Result<Vec<Found>, Error> {
         while let Some(stored) = messages.try_next().await? {
             let message = stored.message.unwrap_or_default();
             found.push(Found {
-                message: message.message_id.parse().unwrap_or(0),
+                message: message.message_id.rsplit('}').next().and_then(|number| number.parse().ok()).unwrap_or(0),
                 schedule_due_ms: schedule_due_ms(&message),
                 sequence: stored.handle.map_or(0, |handle| handle.sequence),
                 state,

@@ -18,6 +18,7 @@ const RECOVERY_MS: u64 = 15_000;
 /// The recorded operations on one AMQP message.
 struct Message<'f, 'h> {
     number: u64,
+    id: String,
     route: Route,
     mode: PublishMode,
     connection: u64,
@@ -60,7 +61,7 @@ pub(super) fn check(history: &History, facts: &Facts<'_>) -> Vec<Violation> {
         let reasons = found.into_iter().filter_map(|(invariant, reason)| Some((invariant, reason?)));
         violations.extend(reasons.map(|(invariant, reason)| message.violation(invariant, &reason)));
     }
-    violations.extend(out_of_order(&messages));
+    violations.extend(out_of_order(facts, &messages));
     violations
 }
 
@@ -76,8 +77,11 @@ fn read<'f, 'h>(facts: &'f Facts<'h>) -> (Messages<'f, 'h>, Vec<Violation>) {
         for &(number, route) in published {
             let arrivals = Vec::new();
             let verdicts = Vec::new();
-            messages
-                .insert(number, Message { number, route, mode, connection, publish, arrivals, verdicts, recall: None });
+            let id = mode.message_id(published[0].0, number);
+            messages.insert(
+                number,
+                Message { number, id, route, mode, connection, publish, arrivals, verdicts, recall: None },
+            );
         }
     }
     for (call, asked) in calls() {
@@ -189,13 +193,16 @@ impl<'f, 'h> Message<'f, 'h> {
 }
 
 /// Checks that messages published on one connection reach each consumer connection in order, ignoring redeliveries.
-/// Message numbers increase in publish order.
-fn out_of_order(messages: &Messages<'_, '_>) -> Vec<Violation> {
+/// Message numbers increase in publish order. Each partition has its own order.
+fn out_of_order(facts: &Facts<'_>, messages: &Messages<'_, '_>) -> Vec<Violation> {
     let mut latest = BTreeMap::new();
     let mut violations = Vec::new();
     for message in messages.values().filter(|message| message.route == Route::Direct) {
         for arrival in message.arrivals.iter().filter(|arrival| arrival.queue == WORK && !arrival.redelivered) {
-            let before = latest.insert((message.connection, arrival.connection), arrival.call.index);
+            let before = latest.insert(
+                (message.connection, arrival.connection, facts.partition_of_id(&message.id)),
+                arrival.call.index,
+            );
             if let Some(before) = before.filter(|before| *before > arrival.call.index) {
                 let reason = format!("message overtook an earlier message, which arrived in event {before}");
                 violations.push(message.violation(Invariant::Order, &reason));

@@ -1,4 +1,5 @@
-//! Invariant 10: publish requests, fan-out, dead-lettering and transactions are atomic.
+//! Invariant 10: publish requests, fan-out, dead-lettering and transactions are atomic. A publish is so only within each
+//! partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
     for call in &facts.calls {
         if let Call::Publish { messages, .. } | Call::Transact { messages, .. } = call.call {
             violations.extend(refused_and_stored(facts, call, messages));
-            violations.extend(in_part(facts, call, messages));
+            violations.extend(parts(facts, call, messages).filter_map(|part| in_part(facts, call, &part)));
             for message in messages.iter().filter(|message| message.through_exchange) {
                 violations.extend(fan_out(facts, call, message, seen_in.get(&message.message)));
             }
@@ -56,8 +57,22 @@ fn refused_and_stored(facts: &Facts<'_>, call: &CallFacts<'_>, messages: &[Publi
     if stored.is_empty() { Vec::new() } else { vec![violation(call, stored, reason)] }
 }
 
+/// Returns the sets of a request's messages that are stored atomically.
+fn parts<'h>(
+    facts: &Facts<'_>,
+    call: &CallFacts<'_>,
+    messages: &'h [Publication],
+) -> impl Iterator<Item = Vec<&'h Publication>> {
+    let is_divided = matches!(call.call, Call::Publish { .. });
+    let mut parts = BTreeMap::<_, Vec<_>>::new();
+    for message in messages {
+        parts.entry(is_divided.then(|| facts.partition_of_id(&message.message_id()))).or_default().push(message);
+    }
+    parts.into_values()
+}
+
 /// Checks that a request with an unknown outcome stored either all of its messages or none.
-fn in_part(facts: &Facts<'_>, call: &CallFacts<'_>, messages: &[Publication]) -> Option<Violation> {
+fn in_part(facts: &Facts<'_>, call: &CallFacts<'_>, messages: &[&Publication]) -> Option<Violation> {
     if call.answer.is_some() || !call.is_possible() || !facts.all_is_read() {
         return None;
     }

@@ -1,5 +1,5 @@
 //! Invariant 8: ready messages are delivered in order of priority, ready time and sequence number. Messages in an
-//! ordering group are delivered one at a time.
+//! ordering group are delivered one at a time. Each partition has its own order.
 //!
 //! All comparisons use cluster time, so they do not depend on when clients received the messages. A message without a
 //! delay is ready as soon as it is committed. The checker treats a delayed message as ready only after a message with a
@@ -26,7 +26,7 @@ struct Turn<'f, 'h> {
 }
 
 pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
-    let mut single: BTreeMap<&str, Vec<Turn<'_, '_>>> = BTreeMap::new();
+    let mut single: BTreeMap<(&str, usize), Vec<Turn<'_, '_>>> = BTreeMap::new();
     let mut groups: BTreeMap<(&str, &str), Vec<Turn<'_, '_>>> = BTreeMap::new();
     for (name, copy) in &facts.copies {
         let Some(message) = facts.publication(copy) else { continue };
@@ -42,7 +42,7 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
             let turn = Turn { name: *name, lease, position, immediate };
             match &message.publication.group {
                 Some(group) => groups.entry((name.0, group)).or_default().push(turn),
-                None => single.entry(name.0).or_default().push(turn),
+                None => single.entry((name.0, facts.partition_of_sequence(name.1))).or_default().push(turn),
             }
         }
     }

@@ -107,3 +107,15 @@ pub enum Verdict {
     /// `basic.reject` without `requeue`.
     Reject,
 }
+
+impl PublishMode {
+    /// Returns the ID of a message in a batch that starts with the message `first`. Those of a transaction share a key,
+    /// because it must stay in one partition.
+    pub fn message_id(self, first: u64, message: u64) -> String {
+        if self == PublishMode::Confirmed || message == first {
+            message.to_string()
+        } else {
+            format!("{{{first}}}{message}")
+        }
+    }
+}

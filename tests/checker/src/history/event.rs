@@ -299,6 +299,16 @@ pub struct Publication {
     pub batch: Option<u64>,
 }
 
+impl Publication {
+    /// Returns the message ID, which has the key of the group or of the deduplication ID.
+    pub fn message_id(&self) -> String {
+        match self.group.as_ref().or(self.dedupe_id.as_ref()) {
+            Some(key) => format!("{{{key}}}{}", self.message),
+            None => self.message.to_string(),
+        }
+    }
+}
+
 /// The identity of a lease.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lease {
@@ -588,6 +598,9 @@ pub struct Topology {
     pub queues: Vec<QueueFacts>,
     /// All exchanges. Each exchange routes every message to all of its bound queues.
     pub exchanges: Vec<ExchangeFacts>,
+    /// The number of partitions, or 0 in an ordinary namespace.
+    #[serde(default)]
+    pub partitions: u32,
 }
 
 /// The queue settings that the checkers need.

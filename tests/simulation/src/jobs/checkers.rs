@@ -22,7 +22,7 @@ pub fn check(observed: &Observations) -> Vec<String> {
         };
         results.push(result.with_context(|| format!("ID {id}")));
     }
-    if let Rule::Limits { queue, .. } = observed.rule {
+    if let Rule::Limits { queue: Some(queue), .. } = observed.rule {
         results.push(within_limit(&all, queue).context("whole queue"));
     }
     results.into_iter().filter_map(Result::err).map(|error| format!("{}: {error:#}", observed.rule.queue())).collect()

@@ -20,7 +20,8 @@ pub(super) enum Rule {
     /// Every publish has a conflict action.
     Replace,
     /// Deliveries are limited. Each message's ID equals its group, so that one history covers one group.
-    Limits { queue: Limit, group: Limit },
+    /// A partitioned queue has no limit of its own.
+    Limits { queue: Option<Limit>, group: Limit },
     /// A schedule that skips overlapping runs is the only publisher.
     SkipOverlap,
 }

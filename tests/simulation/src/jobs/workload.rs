@@ -22,7 +22,8 @@ use crate::node::connect;
 const IDS: [&str; 3] = ["a", "b", "c"];
 const ACTIONS: [ConflictAction; 4] =
     [ConflictAction::Replace, ConflictAction::ReplaceBody, ConflictAction::ReplaceDueTime, ConflictAction::Keep];
-const SCHEDULE: &str = "jobs-overlap";
+/// The name of the schedule, which has the key of its messages.
+const SCHEDULE: &str = "{a}jobs-overlap";
 /// The schedule's interval, which about half of the runs exceed.
 const SCHEDULE_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of messages that are published to a group at once. It exceeds every burst and concurrency limit.
@@ -40,14 +41,15 @@ pub struct Jobs {
 
 impl Jobs {
     /// Chooses the limits for a workload that publishes to `nodes` for `duration`.
-    pub fn draw(random: &mut StdRng, duration: Duration, nodes: Vec<u64>) -> Jobs {
+    pub fn draw(random: &mut StdRng, duration: Duration, nodes: Vec<u64>, is_partitioned: bool) -> Jobs {
         let group_concurrency: u32 = random.random_range(1..=2);
         let mut limit = |count, concurrency| {
             let interval_ms = random.random_range(100..400);
             let burst = random.random_range(1..=2);
             Limit { count, interval_ms, burst, concurrency }
         };
-        let limits = Rule::Limits { queue: limit(4, group_concurrency + 1), group: limit(2, group_concurrency) };
+        let queue = (!is_partitioned).then(|| limit(4, group_concurrency + 1));
+        let limits = Rule::Limits { queue, group: limit(2, group_concurrency) };
         let queues = [limits, Rule::Replace, Rule::SkipOverlap].map(|rule| (rule, random.random()));
         Jobs { queues, round_robin: random.random(), duration, nodes }
     }
@@ -71,9 +73,9 @@ impl Jobs {
         let settings = QueueSettings::default().work_timeout(WORK_TIMEOUT).lease_timeout(WORK_TIMEOUT);
         let Rule::Limits { queue, group } = rule else { return settings };
         let rate = |it: Limit| RateLimit::new(it.count, Duration::from_millis(it.interval_ms.into())).burst(it.burst);
-        settings
-            .rate_limit(rate(queue))
-            .concurrency_max(queue.concurrency)
+        queue
+            .iter()
+            .fold(settings, |settings, queue| settings.rate_limit(rate(*queue)).concurrency_max(queue.concurrency))
             .group_rate_limit(rate(group))
             .group_concurrency_max(group.concurrency)
             .round_robin(self.round_robin)
@@ -101,7 +103,7 @@ impl Jobs {
         // A spare worker gives the server the opportunity to break the rule.
         let workers = match rule {
             Rule::Replace => IDS.len() + 1,
-            Rule::Limits { queue, .. } => queue.concurrency as usize + 1,
+            Rule::Limits { queue, group } => queue.unwrap_or(group).concurrency as usize + 1,
             Rule::SkipOverlap => 1,
         };
         let working = join_all(clients.iter().cycle().take(workers).enumerate().map(|(number, client)| {

@@ -22,7 +22,7 @@ impl Script {
         let clock = now_ms.clone();
         let recorder = Recorder::with_clock(move || Duration::from_millis(clock.load(Ordering::Relaxed)));
         let queue = QueueFacts { name: QUEUE.into(), lease_timeout_ms: LEASE_MS, ..QueueFacts::default() };
-        recorder.topology(Topology { queues: vec![queue], exchanges: Vec::new() });
+        recorder.topology(Topology { queues: vec![queue], ..Topology::default() });
         let message = Publication { message: 1, to: QUEUE.into(), delay_ms, due_at_ms, ..Publication::default() };
         let delivered = Delivered {
             message: 1,

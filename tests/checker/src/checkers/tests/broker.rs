@@ -107,7 +107,7 @@ impl Broker {
         let mut queues: Vec<QueueFacts> = QUEUES.iter().map(queue).collect();
         queues.push(QueueFacts { name: "grave".into(), lease_timeout_ms: 400, kept: true, ..QueueFacts::default() });
         let fan = ExchangeFacts { name: "fan".into(), queues: vec!["fan-a".into(), "fan-b".into()] };
-        self.cluster_event(ClusterEvent::Topology(Topology { queues, exchanges: vec![fan] }));
+        self.cluster_event(ClusterEvent::Topology(Topology { queues, exchanges: vec![fan], partitions: 0 }));
         let schedule = ScheduleFacts {
             schedule: "s".into(),
             queue: "fired".into(),

@@ -6,7 +6,7 @@ use super::*;
 use crate::jobs::observations::Confirm;
 
 const LOOSE: Limit = Limit { count: 100, interval_ms: 100, burst: 1, concurrency: 100 };
-const UNLIMITED: Rule = Rule::Limits { queue: LOOSE, group: LOOSE };
+const UNLIMITED: Rule = Rule::Limits { queue: Some(LOOSE), group: LOOSE };
 const SERIAL: [(u64, Kind); 6] =
     [(1, Published), (1, Delivered), (1, Acknowledged), (2, Published), (2, Delivered), (2, Acknowledged)];
 const PARALLEL: [(u64, Kind); 6] =
@@ -72,7 +72,7 @@ fn limits_are_exact_for_queues_and_groups() {
     let rate = |interval_ms, burst| Limit { count: 1, interval_ms, burst, ..LOOSE };
     let slots = |concurrency| Limit { concurrency, ..LOOSE };
     let scopes: [fn(Limit) -> Rule; 2] =
-        [|queue| Rule::Limits { queue, group: LOOSE }, |group| Rule::Limits { queue: LOOSE, group }];
+        [|queue| Rule::Limits { queue: Some(queue), group: LOOSE }, |group| Rule::Limits { queue: Some(LOOSE), group }];
     for scope in scopes {
         assert_valid(&observe(scope(rate(3, 1)), &SERIAL));
         assert_valid(&observe(scope(rate(4, 2)), &SERIAL));
@@ -86,11 +86,11 @@ fn limits_are_exact_for_queues_and_groups() {
 #[test]
 fn only_the_queue_limit_spans_groups() {
     let one = Limit { concurrency: 1, ..LOOSE };
-    let mut observed = observe(Rule::Limits { queue: LOOSE, group: one }, &PARALLEL);
+    let mut observed = observe(Rule::Limits { queue: Some(LOOSE), group: one }, &PARALLEL);
     let (first, second) = events(&mut observed).drain(..).partition(|event| event.sequence == 1);
     observed.histories = BTreeMap::from([("a", first), ("b", second)]);
     assert_valid(&observed);
-    observed.rule = Rule::Limits { queue: one, group: one };
+    observed.rule = Rule::Limits { queue: Some(one), group: one };
     assert_violation(&observed, "whole queue: concurrency limit exceeded");
 }
 
