@@ -22,7 +22,7 @@ const TOKEN_LEEWAY_S: i64 = 30;
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The environment variable that makes the scenarios run in a namespace with this many partitions.
-const PARTITIONS_VARIABLE: &str = "DWELL_CONFORMANCE_PARTITIONS";
+pub const PARTITIONS_VARIABLE: &str = "DWELL_CONFORMANCE_PARTITIONS";
 
 /// The three-node cluster that the scenarios run on, one at a time.
 pub struct Environment {

@@ -6,9 +6,10 @@ mod program;
 mod scenario;
 mod environment;
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use self::environment::Environment;
+use self::environment::{Environment, PARTITIONS_VARIABLE};
 use self::program::Program;
 use self::scenario::scenarios;
 
@@ -24,6 +25,15 @@ const UNSUPPORTED_IN_RUST: [&str; 3] = ["message.reply", "queue.call", "worker.r
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_passes_all_scenarios() {
     let mut scenarios = scenarios();
+    let excluded: BTreeMap<String, Vec<String>> = serde_json::from_str(include_str!("../../partitions.json")).unwrap();
+    for name in excluded.values().flatten() {
+        let index = scenarios.iter().position(|(_, scenario)| scenario.name == *name);
+        let index = index.unwrap_or_else(|| panic!("partitions.json names an unknown scenario: {name}"));
+        if std::env::var(PARTITIONS_VARIABLE).is_ok() {
+            scenarios.remove(index);
+        }
+    }
+
     let command = std::env::var(PROGRAM_VARIABLE).unwrap_or_else(|_| {
         scenarios.retain(|(_, scenario)| !UNSUPPORTED_IN_RUST.iter().any(|operation| scenario.uses(operation)));
         format!("'{}'", env!("CARGO_BIN_EXE_conformance-runner"))
