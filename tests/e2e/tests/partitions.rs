@@ -247,12 +247,17 @@ async fn a_refused_part_does_not_stop_its_producer() {
 }
 
 #[tokio::test]
-async fn a_message_that_would_expire_before_it_is_due_holds_up_no_other_partition() {
+async fn a_message_that_would_expire_before_it_is_due_holds_up_no_other() {
     let (_cluster, shop) = start().await;
-    let expired = keyed(0).delay(HOUR).expires_at_ms(now_ms().cast_signed() + 1000);
+    let expiring = keyed(0).delay(HOUR).expires_at_ms(now_ms().cast_signed() + 1000);
     let publisher = shop.publisher(PublisherOptions::default());
-    let mut confirm = publisher.publish(std::iter::once(expired).chain((1..20).map(keyed)).collect()).await.unwrap();
+    let messages = std::iter::once(expiring.clone()).chain((1..20).map(keyed));
+    let results = futures::future::join_all(messages.map(|message| publisher.publish_one(message))).await;
+    assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), Vec::from_iter((0..20).map(|id| id != 0)));
 
+    // The coordinator cannot judge a message that may be a duplicate, so only its partition refuses it.
+    let messages = std::iter::once(expiring.dedupe_id("0")).chain((1..20).map(keyed));
+    let mut confirm = publisher.publish(messages.collect()).await.unwrap();
     for (id, outcome) in confirm.outcomes().await.unwrap().into_iter().enumerate() {
         let partition_of = |id: usize| dwell_partitions::partition_of_key(&id.to_string(), 3);
         assert_eq!(outcome.stored().is_ok(), partition_of(id) != partition_of(0), "{id}");
@@ -262,6 +267,7 @@ async fn a_message_that_would_expire_before_it_is_due_holds_up_no_other_partitio
 
 #[tokio::test]
 async fn no_refusal_tells_a_stream_that_a_stored_request_has_failed() {
+    const AFTER_A_REFUSAL: u64 = 2;
     let (cluster, shop) = start().await;
     shop.declare_queue("gone", QueueSettings::default()).await.unwrap();
     let mut raw = MessagesClient::connect(format!("http://{}", cluster.client_addresses()[0])).await.unwrap();
@@ -275,7 +281,8 @@ async fn no_refusal_tells_a_stream_that_a_stored_request_has_failed() {
             let message = Some(v1::Message::default());
             let messages = vec![v1::PublishMessage { routing_key: (*queue).into(), message, ..Default::default() }];
             let publish = Some(v1::PublishRequest { messages, producer: Some(producer) });
-            sender.start_send(v1::PublishStreamRequest { publish, ..Default::default() }).unwrap();
+            let follows_refusal = first == AFTER_A_REFUSAL;
+            sender.start_send(v1::PublishStreamRequest { publish, follows_refusal, ..Default::default() }).unwrap();
         }
 
         let mut outcomes = Vec::new();
@@ -291,6 +298,7 @@ async fn no_refusal_tells_a_stream_that_a_stored_request_has_failed() {
     let stored = Ok(v1::PublishOutcome::Stored);
     let ended = [Err(ErrorReason::QueueNotFound), Err(ErrorReason::ProducerEnded)];
     assert_eq!(exchange("p", 1, &[QUEUE, "missing", QUEUE]).await, [stored, ended[0], ended[1]]);
+    assert_eq!(exchange("from another stream", AFTER_A_REFUSAL, &[QUEUE]).await, [ended[1]]);
     assert_eq!(exchange("q", 1, &[QUEUE, "gone"]).await, [stored; 2]);
 
     // This refusal cannot be foreseen, so the next request may already be on its way.

@@ -40,6 +40,18 @@ impl Coordinator {
         self.call(partition_of_producer(&request.producer_id, self.count()).unwrap_or(0), request).await
     }
 
+    /// Returns the last number that each of `partitions` has from a producer, or 0.
+    pub(super) async fn last_sequences(
+        &self,
+        producer: &v1::ProducerSequence,
+        partitions: impl IntoIterator<Item = usize>,
+    ) -> Vec<Result<u64, Status>> {
+        let request = v1::GetProducerRequest { producer_id: producer.producer_id.clone() };
+        let requests: Vec<_> = partitions.into_iter().map(|partition| (partition, request.clone())).collect();
+        let answers = self.call_each(requests).await.into_iter();
+        answers.map(|answer| answer.map(|known| known.next_sequence.saturating_sub(1))).collect()
+    }
+
     /// Checks that a producer may send a request to `partitions`.
     pub(super) fn check_producer(
         &self,

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dwell_proto::v1::batched_mutation::Request as Batched;
+use dwell_proto::v1::batched_result::Outcome;
 use dwell_proto::v1::{self, ErrorReason, Failure};
 use tonic::{Code, Status};
 
 use super::Coordinator;
-use crate::error::{as_stored, is_stored, is_uncertain, refusal};
+use crate::error::{as_stored, incomplete, is_stored, is_uncertain, refusal};
 use crate::key::{keyed_by, partition_of_key, partition_of_request, partition_of_sequence};
 use crate::split::{by_partition, check_parts};
 
@@ -27,8 +29,7 @@ impl Coordinator {
     pub async fn publish(&self, request: v1::PublishRequest) -> Answer {
         let division = self.divide_publish(&request)?;
         if division.has_several_parts() {
-            // A part that is invalid has no outcome, so no retry could complete the request.
-            (self.check_publish)(&request)?;
+            self.check_divided(&division, (self.check_publish)(&request)).await?;
         }
 
         let answers = self.call_each(division.parts(request)).await;
@@ -64,6 +65,31 @@ impl Coordinator {
         // A producer that is closed in only some partitions could never complete a divided request.
         let producer = request.producer.clone().map(|it| v1::ProducerSequence { close_on_error: false, ..it });
         Ok(Division { order, partitions, producer })
+    }
+
+    /// Refuses a divided request as a whole if its check has failed, so that the client can send its valid messages again.
+    ///
+    /// An expiry can make a request invalid after an attempt has stored it. Such a retry must get its outcomes.
+    pub(super) async fn check_divided(&self, division: &Division, validity: Result<(), Status>) -> Result<(), Status> {
+        match validity {
+            Err(status) if status.code() == Code::InvalidArgument && self.may_be_stored(division).await? => Ok(()),
+            validity => validity,
+        }
+    }
+
+    /// Returns whether one of a request's partitions has reached its number.
+    pub(super) async fn may_be_stored(&self, division: &Division) -> Result<bool, Status> {
+        let Some(producer) = &division.producer else { return Ok(false) };
+        let mut is_reached = false;
+        for last in self.last_sequences(producer, division.partitions.iter().copied()).await {
+            match last {
+                Ok(last) => is_reached |= last >= producer.sequence,
+                // No request of this producer is valid.
+                Err(status) if status.code() == Code::InvalidArgument => {}
+                Err(status) => return Err(incomplete(&status)),
+            }
+        }
+        Ok(is_reached)
     }
 
     /// Returns the answer to a request, given those to its parts in the order of their partitions.
@@ -102,8 +128,15 @@ impl Coordinator {
         // A part that was withdrawn before meets its own withdrawal.
         let is_lasting =
             refusal.code() == Code::InvalidArgument || Failure::from(refusal).reason() == ErrorReason::SequenceReused;
-        let withdrawal = v1::TransactRequest { producer: Some(producer), ..v1::TransactRequest::default() };
-        is_lasting && !is_stored(refusal) && self.call(partition, withdrawal).await.is_ok()
+        if !is_lasting || is_stored(refusal) {
+            return false;
+        }
+
+        // A batched request without a target only uses up its number (P12), and then fails with this reason.
+        let withdrawal = Batched::Recall(v1::RecallRequest { target: None, producer: Some(producer) });
+        let batch = v1::MutateBatchRequest { mutations: vec![v1::BatchedMutation { request: Some(withdrawal) }] };
+        let outcome = self.call(partition, batch).await.ok().and_then(|mut response| response.results.pop()?.outcome);
+        matches!(outcome, Some(Outcome::Refused(failure)) if failure.reason() == ErrorReason::InvalidField)
     }
 
     fn partitions_of(&self, messages: &[v1::PublishMessage]) -> Result<Vec<Option<usize>>, Status> {
@@ -129,14 +162,10 @@ impl Division {
         let parts = by_partition(self.order.iter().copied().zip(request.messages));
         parts.into_iter().map(|(partition, messages)| (partition, part_of(messages))).collect()
     }
-
-    /// Returns the response that rejects every message.
-    pub fn reject_all(&self, refusal: &Status) -> v1::PublishResponse {
-        v1::PublishResponse { results: vec![rejected(refusal); self.order.len()] }
-    }
 }
 
-fn rejected(refusal: &Status) -> v1::PublishResult {
+/// Returns the result for a message of a refused request.
+pub fn rejected(refusal: &Status) -> v1::PublishResult {
     v1::PublishResult {
         outcome: v1::PublishOutcome::Rejected.into(),
         explanation: refusal.message().to_owned(),

@@ -19,13 +19,13 @@ use dwell_proto::v1::{self, ErrorReason, Failure};
 use futures::stream;
 use prost::Message as _;
 use tokio::time::sleep;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use self::accepted::{Accepted, Load};
 use self::stops::Stops;
 use super::Coordinator;
 use super::lanes::Lanes;
-use super::publish::{Answer, Division};
+use super::publish::{Answer, Division, rejected};
 use crate::error::{is_stored, is_uncertain};
 
 /// The maximum number of requests in flight. A partition keeps the outcomes of the last 256 numbers.
@@ -88,6 +88,7 @@ struct InFlight {
     /// An error means that nothing was sent.
     division: Result<Division, Status>,
     load: Load,
+    messages: usize,
     bytes: usize,
 }
 
@@ -129,14 +130,15 @@ impl Session {
         let request_id = request.request_id;
         let producer = publish.producer.clone();
         let load = Load::of(&publish);
+        let messages = publish.messages.len();
         let bytes = publish.encoded_len();
 
         let validity = (self.coordinator.check_publish)(&publish);
         // Without a producer, the requests that a refusal interrupts could not be sent again.
         let is_usual = producer.as_ref().is_some_and(|it| it.position.is_empty() && !self.stops.contains(it));
-        let is_predictable = is_usual && validity.is_ok() && self.accepted.covers(&load);
+        let is_predictable = is_usual && !request.follows_refusal && validity.is_ok() && self.accepted.covers(&load);
 
-        let division = self.divide(&publish, validity).await;
+        let division = self.divide(&publish, validity, request.follows_refusal).await;
         self.is_held = !is_predictable || division.is_err();
         if let Ok(division) = &division {
             for (partition, part) in division.parts(publish) {
@@ -146,21 +148,34 @@ impl Session {
         }
 
         self.in_flight_bytes += bytes;
-        self.in_flight.push_back(InFlight { request_id, producer, division, load, bytes });
+        self.in_flight.push_back(InFlight { request_id, producer, division, load, messages, bytes });
     }
 
-    async fn divide(&mut self, request: &v1::PublishRequest, validity: Result<(), Status>) -> Result<Division, Status> {
+    async fn divide(
+        &mut self,
+        request: &v1::PublishRequest,
+        validity: Result<(), Status>,
+        follows_refusal: bool,
+    ) -> Result<Division, Status> {
+        let division = self.coordinator.divide_publish(request)?;
+        let refused_earlier = || {
+            let message = "an earlier request of the producer was refused; continue with a new producer ID";
+            follows_refusal.then(|| ErrorReason::ProducerEnded.status(message))
+        };
         if let Some(producer) = &request.producer
-            && let Some(error) = self.stops.error_for(producer)
-            // An earlier stream may have stored this request, and then it must get its outcome.
-            && producer.sequence >= self.next_sequence(producer).await?
+            && let Some(error) = self.stops.error_for(producer).or_else(refused_earlier)
         {
-            return Err(error);
+            // If an earlier stream has stored this request, it must get its outcome.
+            if !self.coordinator.may_be_stored(&division).await? {
+                return Err(error);
+            }
+            if self.stops.follows_retry(producer) {
+                return Err(ErrorReason::Unavailable.status(error.message()));
+            }
         }
 
-        let division = self.coordinator.divide_publish(request)?;
         if division.has_several_parts() {
-            validity?;
+            self.coordinator.check_divided(&division, validity).await?;
         }
         Ok(division)
     }
@@ -190,16 +205,24 @@ impl Session {
     }
 
     async fn finish(&mut self, request: InFlight) -> Result<v1::PublishStreamResponse, Status> {
-        let InFlight { request_id, producer, division, load, bytes } = request;
+        let InFlight { request_id, producer, division, load, messages, bytes } = request;
         self.in_flight_bytes -= bytes;
-        let answer = match division {
-            Ok(division) => self.conclude(&division, producer.as_ref(), load).await?,
+        let mut answer = match division {
+            Ok(division) => self.merge(&division, load).await,
             Err(status) => Err(status),
         };
-        if let Err(status) = &answer
-            && (is_uncertain(status) || self.stops.is_full())
-        {
-            return Err(ErrorReason::Unavailable.status(status.message()));
+
+        if let Err(refusal) = &answer {
+            // On the next stream, this request is the first, and the client knows that the others may be stored.
+            let is_misleading = !is_stored(refusal) && !self.in_flight.is_empty();
+            if is_uncertain(refusal) || is_misleading || self.stops.is_full() {
+                return Err(ErrorReason::Unavailable.status(refusal.message()));
+            }
+            if let Some(producer) = &producer
+                && self.would_lose_order(producer, refusal).await
+            {
+                answer = Ok(v1::PublishResponse { results: vec![rejected(refusal); messages] });
+            }
         }
 
         if let Some(producer) = producer {
@@ -209,13 +232,7 @@ impl Session {
         Ok(v1::PublishStreamResponse { request_id, outcome: Some(outcome) })
     }
 
-    /// Returns the client's answer to a request whose parts are answered, or the error that ends the stream.
-    async fn conclude(
-        &mut self,
-        division: &Division,
-        producer: Option<&v1::ProducerSequence>,
-        load: Load,
-    ) -> Result<Answer, Status> {
+    async fn merge(&mut self, division: &Division, load: Load) -> Answer {
         let answers = division.partitions.iter().filter_map(|partition| self.parts[*partition].answers.pop_front());
         let answers: Vec<Answer> = answers.collect();
         if answers.iter().all(Result::is_ok) {
@@ -223,31 +240,19 @@ impl Session {
         } else {
             self.accepted = Accepted::default();
         }
-
-        let refusal = match self.coordinator.merge_publish(division, answers).await {
-            Ok(response) => return Ok(Ok(response)),
-            Err(refusal) => refusal,
-        };
-        let is_followed = !self.in_flight.is_empty();
-        if !is_stored(&refusal) && is_followed {
-            // On the next stream, this request is the first, and the client knows that the others may be stored.
-            return Err(ErrorReason::Unavailable.status(refusal.message()));
-        }
-        if let Some(producer) = producer.filter(|it| it.close_on_error && is_stored(&refusal))
-            && (is_followed || self.next_sequence(producer).await? - 1 > producer.sequence)
-        {
-            // The client would send these messages again, behind the later ones.
-            return Ok(Ok(division.reject_all(&refusal)));
-        }
-        Ok(Err(refusal))
+        self.coordinator.merge_publish(division, answers).await
     }
 
-    /// Returns the number that follows the highest one that any partition has from a producer.
-    async fn next_sequence(&mut self, producer: &v1::ProducerSequence) -> Result<u64, Status> {
-        let request = v1::GetProducerRequest { producer_id: producer.producer_id.clone() };
-        let known = self.coordinator.get_producer(request).await;
-        known
-            .map(|known| known.next_sequence.max(1))
-            .map_err(|status| ErrorReason::Unavailable.status(status.message()))
+    /// Returns whether the client would answer a refusal by sending the messages again, behind later ones that are stored
+    /// or on their way.
+    async fn would_lose_order(&mut self, producer: &v1::ProducerSequence, refusal: &Status) -> bool {
+        let is_split = producer.close_on_error && (is_stored(refusal) || refusal.code() == Code::InvalidArgument);
+        if !is_split || !self.in_flight.is_empty() {
+            return is_split;
+        }
+
+        // An unavailable partition must not hide the refusal.
+        let reached = self.coordinator.last_sequences(producer, 0..self.lanes.count()).await;
+        reached.into_iter().flatten().any(|last| last > producer.sequence)
     }
 }

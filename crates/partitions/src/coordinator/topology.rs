@@ -89,8 +89,8 @@ impl Coordinator {
         let response = match self.first(request.clone()).await {
             Err(status) if is_uncertain(&status) => {
                 let mut answers = self.call_others(request).await;
-                let is_everywhere = answers.iter().all(|answer| !answer.exchanges.is_empty());
-                return answers.pop().filter(|_| is_everywhere).ok_or(status);
+                let is_unanimous = answers.windows(2).all(|pair| pair[0].exchanges.len() == pair[1].exchanges.len());
+                return answers.pop().filter(|_| is_unanimous).ok_or(status);
             }
             response => response?,
         };

@@ -165,7 +165,16 @@ impl Router {
         let clock = self.clock.clone();
         Ok(Arc::new(move |request| {
             caller.authorize(request)?;
-            validate::publish(request.clone(), &limits, clock.now_ms()).map_err(RequestError::from)?;
+            let now_ms = clock.now_ms();
+            let publish = validate::publish(request.clone(), &limits, now_ms).map_err(RequestError::from)?;
+
+            // Only its partition knows whether a message is a duplicate, whose expiry does not matter.
+            for (position, message) in publish.messages.iter().enumerate().filter(|(_, it)| it.dedupe_id.is_empty()) {
+                validate::expiry(message, now_ms).map_err(|mut invalid| {
+                    invalid.field = format!("messages[{position}].{}", invalid.field);
+                    RequestError::from(invalid)
+                })?;
+            }
             Ok(())
         }))
     }

@@ -29,6 +29,7 @@ async fn start_without(partition: usize) {
     shop.publish_one(keyed(id)).await.unwrap();
     hosts[partition].kill().await.unwrap();
 
+    let (_connection, channel) = open(hosts[1], GUEST, "shop").await.unwrap();
     declare(&channel, "tasks", &[]).await;
     assert_eq!(ready(&channel, "tasks").await.unwrap(), 1, "the queue is not known to be empty");
     assert_eq!(take(&channel, QUEUE, 1).await[0].data, id.to_string().as_bytes());

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use dwell_proto::v1::{ErrorReason, Failure, ProducerSequence};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::error::is_stored;
 
@@ -16,6 +16,8 @@ struct Stop {
     sequence: u64,
     /// Whether the request has used up its number and closed the producer. Otherwise, it has left a gap.
     has_ended: bool,
+    /// Whether the client will send the request again with the same number.
+    is_retried: bool,
 }
 
 #[derive(Default)]
@@ -30,10 +32,15 @@ impl Stops {
         self.0.len() > STOPS_MAX
     }
 
+    /// Returns whether a request follows one that its client will retry, which it must not overtake.
+    pub fn follows_retry(&self, producer: &ProducerSequence) -> bool {
+        self.0.get(&producer.producer_id).is_some_and(|stop| stop.is_retried && producer.sequence > stop.sequence)
+    }
+
     /// Returns the error for a request that follows its producer's stop.
     pub fn error_for(&self, producer: &ProducerSequence) -> Option<Status> {
         let got = producer.sequence;
-        let &Stop { sequence, has_ended } = self.0.get(&producer.producer_id).filter(|stop| got > stop.sequence)?;
+        let &Stop { sequence, has_ended, .. } = self.0.get(&producer.producer_id).filter(|stop| got > stop.sequence)?;
         if has_ended {
             let message = format!("request {sequence} has closed the producer; continue with a new producer ID");
             return Some(ErrorReason::ProducerEnded.status(message));
@@ -51,7 +58,9 @@ impl Stops {
 
         match refusal {
             Some(status) if !is_stored(status) || close_on_error => {
-                self.0.insert(producer_id, Stop { sequence, has_ended: is_stored(status) });
+                let has_ended = is_stored(status);
+                let is_retried = !has_ended && status.code() == Code::ResourceExhausted;
+                self.0.insert(producer_id, Stop { sequence, has_ended, is_retried });
             }
             _ if self.0.get(&producer_id).is_some_and(|stop| stop.sequence == sequence) => {
                 self.0.remove(&producer_id);
