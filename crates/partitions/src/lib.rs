@@ -16,4 +16,4 @@ mod coordinator;
 
 pub use self::coordinator::{Coordinator, PublishCheck};
 pub use self::key::{partition_of_key, partition_of_message, pinned_producer_id};
-pub use self::link::Link;
+pub use self::link::{Link, Memory};

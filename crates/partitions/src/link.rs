@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dwell_pools::transit::Progress;
 use dwell_proto::limits::LARGE_RESPONSE_BYTES;
@@ -12,8 +13,19 @@ use tonic::Status;
 /// The size of the prefix that gRPC puts before each response.
 const PREFIX_BYTES: usize = 5;
 
+type Share = Box<dyn Send + Sync>;
+
 /// Reserved memory, which is released when this is dropped.
-pub type Memory = Box<dyn Send + Sync>;
+pub struct Memory {
+    _share: Share,
+    reservations: Arc<AtomicUsize>,
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.reservations.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 /// The response body of one gRPC call. A partition sees its deliveries as sent once the coordinator has them, so the
 /// coordinator must watch the rest of their way.
@@ -23,14 +35,20 @@ pub struct Link {
     pub progress: Arc<Progress>,
     /// The front end must cancel this when it drops the body.
     pub closed: CancellationToken,
-    reserve: Arc<dyn Fn(usize) -> Result<Memory, Status> + Send + Sync>,
+    reservations: Arc<AtomicUsize>,
+    reserve: Arc<dyn Fn(usize) -> Result<Share, Status> + Send + Sync>,
 }
 
 impl Link {
     /// Creates a link. `reserve` reserves a number of bytes without waiting, or fails.
     pub fn new<M: Send + Sync + 'static>(reserve: impl Fn(usize) -> Result<M, Status> + Send + Sync + 'static) -> Link {
-        let reserve = Arc::new(move |bytes| reserve(bytes).map(|memory| Box::new(memory) as Memory));
-        Link { progress: Arc::default(), closed: CancellationToken::new(), reserve }
+        let reserve = Arc::new(move |bytes| reserve(bytes).map(|share| Box::new(share) as Share));
+        Link { progress: Arc::default(), closed: CancellationToken::new(), reservations: Arc::default(), reserve }
+    }
+
+    /// Returns whether unwritten responses hold memory that the user's other calls could need.
+    pub fn holds_memory(&self) -> bool {
+        self.reservations.load(Ordering::Relaxed) > 0
     }
 
     /// Records that a response with this encoded size is next.
@@ -39,10 +57,19 @@ impl Link {
     }
 
     /// Reserves memory for a response, if it is large.
-    pub(crate) fn reserve(&self, bytes: usize) -> Result<Option<Memory>, Status> {
-        let memory = (bytes > LARGE_RESPONSE_BYTES).then(|| (self.reserve)(bytes)).transpose();
+    ///
+    /// # Errors
+    ///
+    /// Fails with `UNAVAILABLE` if there is no room.
+    pub fn reserve(&self, bytes: usize) -> Result<Option<Memory>, Status> {
+        if bytes <= LARGE_RESPONSE_BYTES {
+            return Ok(None);
+        }
+
         // The messages have been leased, and an overload error would imply that the call had no effect.
-        memory.map_err(|status| ErrorReason::Unavailable.status(status.message()))
+        let share = (self.reserve)(bytes).map_err(|status| ErrorReason::Unavailable.status(status.message()))?;
+        self.reservations.fetch_add(1, Ordering::Relaxed);
+        Ok(Some(Memory { _share: share, reservations: self.reservations.clone() }))
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub mod standard_services;
 mod codec;
+mod coordinated;
 mod deadline;
 pub mod scaler;
 pub mod service;

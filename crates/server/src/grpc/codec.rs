@@ -3,7 +3,6 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use dwell_partitions::Link;
 use dwell_proto::api::{MessageStream, Payload};
 use dwell_proto::metadata;
 use dwell_proto::request::RequestCodec;
@@ -18,13 +17,9 @@ use tonic::codec::{Codec as _, EncodeBody};
 use tonic::metadata::MetadataMap;
 
 use crate::admission::per_user_limits::PREFIX_BYTES;
-use crate::broker::output::{self, Content, HandlerOutput};
-use crate::router::admit::holding;
+use crate::broker::output::{Content, HandlerOutput};
 use crate::router::call::RequestLimit;
 use crate::status::finalize;
-
-/// The maximum number of a coordinator's responses that share one write.
-const JOINED_RESPONSES_MAX: usize = 16;
 
 /// Converts a body to a stream of frames.
 pub fn frames(body: Body) -> MessageStream<Frame<Bytes>> {
@@ -80,28 +75,6 @@ pub fn encode<R: Payload>(output: HandlerOutput<R>) -> Body {
             response_body(MessageStream::new(frames.chain(stream::iter([Err(Status::ok(""))]))))
         }
     }
-}
-
-/// Encodes the responses of a coordinator that contain deliveries, and reports to `link` how far they have come.
-pub fn encode_coordinated<M: prost::Message + 'static>(responses: MessageStream<M>, link: &Link) -> Body {
-    let progress = link.progress.clone();
-    let frames_of = move |results: Vec<Result<M, Status>>| {
-        let end = results.iter().find_map(|result| result.as_ref().err().cloned());
-        let responses: Vec<M> = results.into_iter().map_while(Result::ok).collect();
-        let mut data = output::encode(&responses);
-        let progress = progress.clone();
-        let pieces = std::iter::from_fn(move || (!data.is_empty()).then(|| progress.take(&mut data)));
-        stream::iter(pieces.map(Frame::data).map(Ok).chain(end.map(Err)))
-    };
-
-    let frames = responses.ready_chunks(JOINED_RESPONSES_MAX).flat_map(frames_of);
-    let mut has_ended = false;
-    let frames = frames.chain(stream::iter([Err(Status::ok(""))])).take_while(move |frame| {
-        let is_open = !has_ended;
-        has_ended = frame.is_err();
-        std::future::ready(is_open)
-    });
-    response_body(holding(frames, link.closed.clone().drop_guard()))
 }
 
 /// Decodes a gRPC request body into a stream of messages.

@@ -18,9 +18,9 @@ use tonic::body::Body;
 use tonic::service::Routes;
 use tower::ServiceExt as _;
 
-use super::codec;
 use super::deadline::Deadline;
 use super::scaler::peek_namespace;
+use super::{codec, coordinated};
 use crate::admission::per_user_limits::{Hop, PerUserLimits};
 use crate::admission::principal::Principal;
 use crate::broker::context::CallContext;
@@ -253,7 +253,7 @@ impl Visitor<BoxFuture<'static, Result<Body, Status>>> for Execution {
             Executor::Coordinator(coordinator, link) => Box::pin(async move {
                 let response = O::from_messages(requests).await?.coordinate(coordinator).await?;
                 Ok(match link {
-                    Some(link) => codec::encode_coordinated(response.into_messages(), &link),
+                    Some(link) => coordinated::body(response.into_messages(), link),
                     None => codec::encode::<O::Response>(response.into()),
                 })
             }),
