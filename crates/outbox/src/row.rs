@@ -131,14 +131,17 @@ impl Row {
         self.message.message_id == mutation.message.message_id && (self.queue.is_none() || self.queue == mutation.queue)
     }
 
-    /// Describes the byte limit that the message would exceed even in an empty queue.
-    pub fn exceeded_limit(&self, settings: &v1::QueueSettings) -> Option<String> {
+    /// Describes the byte limit that the message would exceed even in an empty queue, which has this many `partitions`
+    /// or 1.
+    pub fn exceeded_limit(&self, settings: &v1::QueueSettings, partitions: usize) -> Option<String> {
         let body = self.message.body.len();
         let headers: usize = self.message.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         let limits =
             [("bytes_max", settings.bytes_max, body + headers), ("ready_bytes_max", settings.ready_bytes_max, body)];
-        let (name, limit, size) = limits.into_iter().find(|&(_, limit, size)| (1..size as u64).contains(&limit))?;
-        Some(format!("the message has {size} bytes, but the queue's `{name}` is {limit}"))
+        let mut shares = limits.into_iter().map(|(name, limit, size)| (name, limit / partitions as u64, size));
+        let (name, share, size) = shares.find(|&(_, share, size)| (1..size as u64).contains(&share))?;
+        let scope = if partitions > 1 { " in each partition" } else { "" };
+        Some(format!("the message has {size} bytes, but the queue's `{name}` is {share}{scope}"))
     }
 
     /// Returns the message of a publish.

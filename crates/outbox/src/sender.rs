@@ -21,9 +21,11 @@ use crate::row::{Row, recall_destination};
 
 /// Sends a batch. After an error, any part of it may have been applied, so it must be sent again.
 pub(crate) async fn send(client: &Client, cursors: &Cursors, batch: &Batch) -> Result<Results, Error> {
-    let parts = cursors.0.iter().cloned().zip(batch.requests(cursors.0.len())).map(|(cursor, requests)| {
+    let partitions = cursors.0.len();
+    let parts = cursors.0.iter().cloned().zip(batch.requests(partitions)).map(|(cursor, requests)| {
         let results = Results::default();
-        Sender { client, cursor, batch, results, rejected: BTreeMap::new(), missed: Vec::new() }.send(requests)
+        Sender { client, cursor, partitions, batch, results, rejected: BTreeMap::new(), missed: Vec::new() }
+            .send(requests)
     });
 
     let mut results = Results::default();
@@ -37,6 +39,8 @@ pub(crate) async fn send(client: &Client, cursors: &Cursors, batch: &Batch) -> R
 struct Sender<'a> {
     client: &'a Client,
     cursor: Cursor,
+    /// The number of partitions, or 1.
+    partitions: usize,
     batch: &'a Batch,
     results: Results,
     /// The rows for which a queue had no room, each with what fills it, by queue.
@@ -282,7 +286,7 @@ impl<'a> Sender<'a> {
             // If the relay cannot see the limits, waiting is the safe choice.
             let settings = self.client.describe_queue(queue).await.ok().and_then(|queue| queue.settings);
             for (row, explanation) in rows {
-                match settings.as_ref().and_then(|settings| row.exceeded_limit(settings)) {
+                match settings.as_ref().and_then(|settings| row.exceeded_limit(settings, self.partitions)) {
                     Some(error) => self.results.failed.push((row.id, error)),
                     None => self.results.defer(row.id, row.destination(), Cause::Full(Some(explanation))),
                 }

@@ -68,12 +68,21 @@ pub async fn import_messages(
     });
 
     let results = join_all(senders.iter_mut().zip(batches).map(|(sender, batches)| sender.send_all(batches))).await;
-    if let Some(error) = results.into_iter().filter_map(Result::err).min_by_key(line_of) {
-        let is_in_partition = senders.len() > 1 && line_of(&error).is_some();
-        return Err(if is_in_partition { ImportError::InPartition(Box::new(error)) } else { error });
-    }
+    let skipped = match results.into_iter().filter_map(Result::err).min_by_key(line_of) {
+        Some(error) => Err(error),
+        None => reader.join().map_err(|_| io::Error::other("the reader panicked"))?,
+    };
+    let skipped = skipped.map_err(|error| match error {
+        ImportError::Invalid(..)
+        | ImportError::DifferentInput(_)
+        | ImportError::Unconfirmed(_, Error::InvalidArgument(_))
+            if senders.len() > 1 =>
+        {
+            ImportError::InPartition(Box::new(error))
+        }
+        error => error,
+    })?;
 
-    let skipped = reader.join().map_err(|_| io::Error::other("the reader panicked"))??;
     let imported = senders.iter().map(|sender| sender.counts.imported).sum();
     let duplicates = senders.iter().map(|sender| sender.counts.duplicates).sum();
     Ok(Imported { imported, duplicates, skipped })

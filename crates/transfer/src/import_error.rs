@@ -31,9 +31,10 @@ pub enum ImportError {
     /// The cluster did not confirm the line with this number.
     #[error("line {0}: {1}\n{RESUME}")]
     Unconfirmed(u64, dwell_client::Error),
-    /// A line has stopped one partition, while others may have gone on.
+    /// An error that the user may answer by editing the input, of which each partition has stored its own part.
     #[error(
-        "{0}\nsome later lines may be imported too, so correct or empty the line in place, and do not move any others"
+        "{0}\nother partitions may have later lines, so correct a line in place, and do not move any; to change a line's \
+         ID or group, empty it and append the corrected one to the input"
     )]
     InPartition(Box<ImportError>),
     /// The input could not be read, or lines that only some partitions have could not be buffered in a temporary file.

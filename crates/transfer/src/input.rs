@@ -158,7 +158,7 @@ impl Input {
     fn partition_of(&self, message: Option<&v1::PublishMessage>) -> usize {
         let count = self.positions.len();
         let keyed = message.and_then(|message| partition_of_message(message, count));
-        keyed.unwrap_or(self.line as usize / BATCH_MESSAGES_MAX % count)
+        keyed.unwrap_or(self.line as usize % count)
     }
 
     /// Moves a partition's position past the current line.

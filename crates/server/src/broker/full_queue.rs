@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Counts, Fullness, LimitUse, QueueLimit};
+use dwell_machine::{Counts, Fullness, LimitUse, Partition, QueueLimit};
 use dwell_proto::v1::{self, ErrorReason};
 use tonic::Status;
 
@@ -67,8 +67,16 @@ async fn explain(executor: &Executor, caller: &Caller, queue: &str) -> Option<St
         return None;
     }
     let name = queue.to_owned();
-    let fullness = executor.group().read(Consistency::Stale, move |machine| machine.fullness(&name)).await.ok()??;
-    describe(queue, fullness)
+    let read = executor.group().read(Consistency::Stale, move |machine| (machine.fullness(&name), machine.partition()));
+    let (fullness, partition) = read.await.ok()?;
+
+    let description = describe(queue, fullness?)?;
+    Some(match partition {
+        Some(Partition { index, count }) => {
+            format!("in partition {index}, which has 1/{count} of each limit, {description}")
+        }
+        None => description,
+    })
 }
 
 fn describe(queue: &str, Fullness { counts, mut limits }: Fullness) -> Option<String> {

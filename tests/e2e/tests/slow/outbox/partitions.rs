@@ -48,6 +48,11 @@ async fn rows_apply_once_in_every_partition_and_differing_keys_are_set_aside() {
     assert_eq!([counts.scheduled, counts.ready], [28, 1]);
     assert_eq!(fixture.sql("SELECT message_id FROM dwell.outbox_failed WHERE error LIKE '%same key%'"), ["a"]);
     assert_eq!(fixture.client.list_producers().await.unwrap().len(), 3);
+
+    // This row fits the queue's limit, but not its partition's share.
+    fixture.client.declare_queue("small", QueueSettings::default().bytes_max(3000)).await.unwrap();
+    fixture.sql("INSERT INTO dwell.outbox (queue, body) VALUES ('small', repeat('x', 1500)::bytea)");
+    fixture.drain_despite_failures().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
