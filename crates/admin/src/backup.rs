@@ -147,6 +147,7 @@ impl Transfer<'_> {
 
     /// Copies a namespace, or each of its partitions.
     async fn copy_namespace(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Vec<Base>> {
+        ensure!(!name.contains('#'), "`{name}` is one partition, which cannot be backed up alone; name its namespace");
         let mut bases = Vec::new();
         for group in self.cluster.groups_of(name).await? {
             bases.push(self.copy(&group.name, node).await?);

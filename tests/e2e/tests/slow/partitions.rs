@@ -133,6 +133,7 @@ async fn a_namespace_is_restored_from_its_backup_and_from_the_archive() {
 
     shop.publish((0..30).map(keyed).collect()).await.unwrap();
     shell.run_ok(&format!("backup create --namespace shop --to {backups}")).await;
+    assert_eq!(shell.run(&format!("backup create --namespace shop#0 --to {backups}")).await.0, Some(1));
     Fresh::new(1).restore(backups.as_ref(), 1).await.unwrap_err();
     shop.publish((30..40).map(keyed).collect()).await.unwrap();
 

@@ -1,5 +1,7 @@
 //! `dwell backup list`: shows what can be restored from a repository.
 
+use std::collections::BTreeSet;
+
 use dwell_backup::{ArchivedNamespace, Backup, Repository};
 use serde_json::{Value, json};
 
@@ -41,9 +43,10 @@ impl Listed<5> for Backup {
     const EMPTY: &str = "no backups";
 
     fn row(&self) -> [String; 5] {
-        let namespaces = match &self.bases[..] {
-            [only] => only.namespace.clone(),
-            bases => bases.len().to_string(),
+        let names = BTreeSet::from_iter(self.bases.iter().map(|base| base.whole_namespace()));
+        let namespaces = match names.first() {
+            Some(only) if names.len() == 1 => (*only).to_owned(),
+            _ => names.len().to_string(),
         };
         let cluster = format!("{:016x}", self.cluster_id);
         [self.id.clone(), time_text(self.restored_point_ms()), cluster, namespaces, bytes_text(self.size_bytes())]
