@@ -537,7 +537,7 @@ fn time_bounds(facts: &Facts<'_>) -> ClusterTimes {
             }
             let released = delivered.delivery_count == 0 && delivered.due_at_ms > delivered.published_at_ms;
             if released && facts.queues.contains_key(name.0) {
-                times.released.push((delivered.due_at_ms, lease.leased_at_ms));
+                times.released.push((delivered.due_at_ms, lease.leased_at_ms, facts.partition_of_sequence(name.1)));
             }
         }
     }

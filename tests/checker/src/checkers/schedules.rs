@@ -118,12 +118,13 @@ fn missing(
 }
 
 /// Returns `true` if the history proves that the occurrence due at `due_ms` was processed within the misfire threshold.
-/// Timers fire in due-time order, so it is enough to find a message that was due after `due_ms` and was leased before
-/// the threshold passed.
+/// The timers of a partition fire in due-time order, so it is enough to find a message in the schedule's partition that
+/// was due after `due_ms` and was leased before the threshold passed.
 fn was_on_time(facts: &Facts<'_>, schedule: &ScheduleFacts, due_ms: i64) -> bool {
     let missed_ms = due_ms.saturating_add_unsigned(schedule.misfire_after_ms);
     let released = &facts.machine.released;
-    let later = released.partition_point(|(ready_ms, _)| *ready_ms <= due_ms);
-    let later = released[later..].iter().take_while(|(ready_ms, _)| *ready_ms < missed_ms);
-    later.into_iter().any(|(_, leased_ms)| *leased_ms < missed_ms)
+    let later = released.partition_point(|(ready_ms, ..)| *ready_ms <= due_ms);
+    let later = released[later..].iter().take_while(|(ready_ms, ..)| *ready_ms < missed_ms);
+    let partition = facts.partition_of_id(&schedule.schedule);
+    later.into_iter().any(|(_, leased_ms, of)| *of == partition && *leased_ms < missed_ms)
 }

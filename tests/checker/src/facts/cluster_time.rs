@@ -8,8 +8,8 @@ pub struct ClusterTimes {
     /// Upper bounds on cluster time, as `(real time, cluster time)` pairs sorted by real time. Each pair holds a
     /// request's start time and the earliest cluster time at which that request or any later request was applied.
     pub(super) upper: Vec<(u64, i64)>,
-    /// For each delayed message, its due time and the time at which it was first leased. Sorted by due time.
-    pub released: Vec<(i64, i64)>,
+    /// For each delayed message, its due time, the time at which it was first leased, and its partition. Sorted by due time.
+    pub released: Vec<(i64, i64, usize)>,
     /// The cluster timestamps that clients received.
     pub readings: Vec<Reading>,
     /// The messages that were observed, either in a queue or as dead letters.
