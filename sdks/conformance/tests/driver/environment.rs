@@ -216,14 +216,14 @@ impl Environment {
     pub async fn clear(&mut self) {
         let client = &self.client;
         for schedule in client.list_schedules("").await.unwrap() {
-            client.delete_schedule(schedule.name).await.unwrap();
+            assert_deleted(client.delete_schedule(schedule.name).await);
         }
         // A holding queue cannot be deleted before its exchange.
         for exchange in client.list_exchanges("").await.unwrap() {
-            client.delete_exchange(exchange.name, false).await.unwrap();
+            assert_deleted(client.delete_exchange(exchange.name, false).await);
         }
         for queue in client.list_queues("").await.unwrap() {
-            client.delete_queue(queue.name, false, false).await.unwrap();
+            assert_deleted(client.delete_queue(queue.name, false, false).await);
         }
         for user in client.list_users().await.unwrap().into_iter().filter(|user| user.name != ADMINISTRATOR) {
             client.remove_user(user.name).await.unwrap();
@@ -231,6 +231,13 @@ impl Environment {
         if std::mem::take(&mut self.clock_was_moved) {
             self.set_clock(|_| None).await;
         }
+    }
+}
+
+/// Accepts a deletion whose retry has found nothing, as when the leaders are balanced again after a failover.
+fn assert_deleted<T>(result: Result<T, Error>) {
+    if let Err(error) = result {
+        assert!(matches!(error, Error::Unknown(_)), "{error}");
     }
 }
 
