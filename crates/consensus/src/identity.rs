@@ -253,6 +253,14 @@ impl ClusterIdentity {
         self.inner.known.write().bootstraps = bootstraps;
     }
 
+    /// Records that this node has written the initial membership. It can vote from now on, even while its log is empty.
+    ///
+    /// Each member's first entry has its own node ID, so the first leader truncates the logs of all others. If it lost the
+    /// leadership just then, they could otherwise never elect another.
+    pub(crate) fn bootstrapped(&self) {
+        self.inner.known.write().began_empty = false;
+    }
+
     /// Sets whether this node rejects log entries and snapshots. See [`crate::cluster::bootstrap`].
     pub(crate) fn set_fenced(&self, is_fenced: bool) {
         self.inner.known.write().is_fenced = is_fenced;
@@ -439,6 +447,14 @@ mod tests {
         assert_eq!(admitted(&empty, &informed, Purpose::Append), Err(IdentityError::Forgotten { node: 2, cluster: 7 }));
         empty.set_fenced(false);
         assert_eq!(admitted(&empty, &of(7), Purpose::Append), Ok(()));
+    }
+
+    #[test]
+    fn a_bootstrapped_node_votes_although_the_first_leader_has_truncated_its_log() {
+        let member = of(0);
+        member.began_empty();
+        member.bootstrapped();
+        assert_eq!(admitted(&member, &of(0), Purpose::Election), Ok(()));
     }
 
     #[test]

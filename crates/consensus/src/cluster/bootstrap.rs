@@ -208,6 +208,9 @@ impl Bootstrap {
         self.network.identity().bootstraps(true);
         let initialized = self.raft.initialize(members).await;
         self.network.identity().bootstraps(initialized.is_ok());
+        if initialized.is_ok() {
+            self.network.identity().bootstrapped();
+        }
         match initialized {
             // `NotAllowed` means that a leader has already contacted this node, so there is nothing left to initialize.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
