@@ -80,21 +80,22 @@ impl Coordinator {
         Ok(response)
     }
 
-    /// Like [`Self::read_topology`], but a lookup of one exchange is as available as its redeclaration.
+    /// Lists the exchanges of partition 0, or else those that all others agree on. A lookup of one exchange also waits
+    /// until every partition has it.
+    ///
+    /// A list waits for nothing, because the AMQP gateways read one to authorize each connection.
     pub async fn list_exchanges(&self, request: v1::ListExchangesRequest) -> Result<v1::ListExchangesResponse, Status> {
-        if !request.exact {
-            return self.read_topology(request).await;
-        }
-
         let response = match self.first(request.clone()).await {
             Err(status) if is_uncertain(&status) => {
                 let mut answers = self.call_others(request).await;
-                let is_unanimous = answers.windows(2).all(|pair| pair[0].exchanges.len() == pair[1].exchanges.len());
+                let is_unanimous = answers.windows(2).all(|pair| names_in(&pair[0]).eq(names_in(&pair[1])));
                 return answers.pop().filter(|_| is_unanimous).ok_or(status);
             }
             response => response?,
         };
-        self.await_declaration(request.prefix).await?;
+        if request.exact {
+            self.await_declaration(request.prefix).await?;
+        }
         Ok(response)
     }
 
@@ -232,6 +233,10 @@ impl Coordinator {
         let calls = (1..self.count()).map(|partition| self.call(partition, request.clone()));
         try_join_all(calls).await.unwrap_or_default()
     }
+}
+
+fn names_in(page: &v1::ListExchangesResponse) -> impl Iterator<Item = &str> {
+    page.exchanges.iter().map(|exchange| exchange.name.as_str())
 }
 
 fn check_settings(settings: &v1::QueueSettings) -> Result<(), Status> {
