@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use bytesize::ByteSize;
 use dwell_backup::{Backup, Base, ChunkWriter, Position, Repository};
-use dwell_client::{Client, DEFAULT_NAMESPACE, Error, ErrorReason, Namespace};
+use dwell_client::{Client, Consistency, DEFAULT_NAMESPACE, Error, ErrorReason, Namespace};
 use dwell_storage::state::verify_chunk;
 
 use crate::report::Report;
@@ -149,10 +149,26 @@ impl Transfer<'_> {
     async fn copy_namespace(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Vec<Base>> {
         ensure!(!name.contains('#'), "`{name}` is one partition, which cannot be backed up alone; name its namespace");
         let mut bases = Vec::new();
-        for group in self.cluster.groups_of(name).await? {
+        for group in self.groups_of(name).await? {
             bases.push(self.copy(&group.name, node).await?);
         }
         Ok(bases)
+    }
+
+    /// Lists the Raft groups of a namespace, with up to [`ATTEMPTS`] attempts.
+    async fn groups_of(&mut self, name: &str) -> Result<Vec<Namespace>, Error> {
+        // The groups never change, and a stale read works while `default` has no leader.
+        let client = self.cluster.with_consistency(Consistency::Stale);
+        for _ in 1..ATTEMPTS {
+            match client.groups_of(name).await {
+                Err(error) if may_be_temporary(&error) => {
+                    self.report.notice(&format!("cannot describe namespace `{name}`: {error}; retrying"));
+                }
+                groups => return groups,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        client.groups_of(name).await
     }
 
     /// Copies a Raft group, with up to [`ATTEMPTS`] attempts.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dwell_client::{Client, ErrorReason};
+use dwell_client::{Client, Consistency, ErrorReason};
 use tokio::time::sleep;
 
 use crate::backlog::Goal;
@@ -51,7 +51,9 @@ impl Tenure<'_> {
 
     async fn relay(&self, goal: Option<&Goal>) -> Result<(), Error> {
         let tables = &self.tables;
-        let partitions = self.client.describe_namespace(self.client.namespace()).await?.partitions as usize;
+        // The number never changes, and a stale read works while `default` has no leader.
+        let local = self.client.with_consistency(Consistency::Stale);
+        let partitions = local.describe_namespace(local.namespace()).await?.partitions as usize;
         let (cursors, unfinished) = tables.journal(partitions).await?;
         let mut cursors = self.recover(cursors, unfinished).await?;
         // The previous tenure may have ended because PostgreSQL lost transactions.

@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 
 use dwell_client::{
-    Client, ConflictOutcome, Error, ErrorReason, Overflow, Pipeline, ProducerSequence, PublishOutcome, Queue,
-    SequencedOutcome, SequencedRequest,
+    Client, ConflictOutcome, Consistency, Error, ErrorReason, Overflow, Pipeline, ProducerSequence, PublishOutcome,
+    Queue, SequencedOutcome, SequencedRequest,
 };
 use dwell_partitions::pinned_producer_id;
 use futures::future::join_all;
@@ -48,7 +48,9 @@ pub async fn import_messages(
     let queue = client.describe_queue(queue).await?;
     let destination = destination(&queue)?;
     let producer_id = producer_id(&queue, name);
-    let producer_ids = match client.describe_namespace(client.namespace()).await?.partitions as usize {
+    // The number of partitions never changes, and a stale read works while `default` has no leader.
+    let local = client.with_consistency(Consistency::Stale);
+    let producer_ids = match local.describe_namespace(local.namespace()).await?.partitions as usize {
         0 => vec![producer_id],
         count => (0..count).map(|partition| pinned_producer_id(&producer_id, partition)).collect(),
     };
