@@ -27,7 +27,7 @@ struct Process {
     demand: Option<usize>,
     /// Whether a receive request has found nothing and has not been woken.
     is_blocked: bool,
-    /// What a partition has last reported to the coordinator.
+    /// The last status that a partition has reported to the coordinator.
     pull: Option<PullStatus>,
 }
 

@@ -112,7 +112,7 @@ impl Outgoing {
         self.transit.is_delayed().then(|| first_tokens(self.transit.iter()))
     }
 
-    /// Returns each source's first token that the client cannot have received, if a slow transfer is under way.
+    /// Returns the first unsent token of each source, if a slow transfer is in progress.
     pub fn interrupted(&self) -> Option<HashMap<Source, u64>> {
         self.transit.is_slow().then(|| first_tokens(self.transit.unsent()))
     }
