@@ -235,7 +235,7 @@ impl Group {
         let mut config = raft_config(&options.raft).map_err(|error| GroupError::Options(error.to_string()))?;
         let is_recovering = gate.is_recovering();
         let GroupOptions { node_id, group_id, identity, logs, timer_gate, partition, .. } = options;
-        if is_system && log_state.last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
+        if is_system && log.is_unused() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
         }
         let network = options

@@ -108,6 +108,15 @@ impl LogStore {
         self.shared.lock().vote
     }
 
+    /// Returns whether the log has no entries, and its node has never taken part in a term.
+    ///
+    /// An empty log alone does not mean a new disk. The first leader of a cluster truncates the first entry of every other
+    /// member, which may restart before it receives the replacement.
+    pub fn is_unused(&self) -> bool {
+        let shared = self.shared.lock();
+        shared.last.or(shared.purged).is_none() && shared.vote.is_none_or(|vote| vote.leader_id.term == 0)
+    }
+
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.shared.lock().purged
     }

@@ -64,6 +64,22 @@ async fn an_entry_that_was_corrupted_before_it_was_written_is_reported_when_read
 }
 
 #[tokio::test]
+async fn a_log_that_the_first_leader_has_emptied_is_not_taken_for_a_new_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    assert!(store.is_unused());
+
+    append(&mut store, entries(0, 0..1)).await;
+    store.save_vote(&vote(1, 2, true)).await.unwrap();
+    store.truncate_after(None).await.unwrap();
+    drop(store);
+
+    let mut store = open(directory.path());
+    assert_eq!(store.get_log_state().await.unwrap().last_log_id, None);
+    assert!(!store.is_unused());
+}
+
+#[tokio::test]
 async fn entries_vote_and_committed_position_survive_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open(directory.path());
