@@ -9,6 +9,12 @@ use tokio::time::Instant;
 const FIRST_DRAIN: Duration = Duration::from_secs(5);
 /// The wait before such a drain, as a multiple of its duration.
 const WAIT_FACTOR: u32 = 4;
+/// The maximum number of `Take`s in flight. The credit that returns meanwhile adds up to one large `Take`, whereas dividing
+/// it among all partitions would soon leave only deliveries of single messages.
+const TAKES_MAX: usize = 4;
+/// The time after which an unanswered `Take` stops counting toward that limit, so that a slow partition does not hold up
+/// the others.
+const TAKE_OVERDUE: Duration = Duration::from_millis(500);
 
 /// The consumer's state in one partition.
 #[derive(Debug, Clone, Copy, Default)]
@@ -16,6 +22,8 @@ struct Share {
     held: u32,
     /// The number of messages that a `Take` may still deliver, or `None` if none is in flight.
     taking: Option<u32>,
+    /// The time at which the last `Take` was sent.
+    taken_at: Option<Instant>,
     /// Whether that `Take` may deliver a suspect.
     may_isolate: bool,
     is_isolated: bool,
@@ -23,6 +31,12 @@ struct Share {
     has_suspect: bool,
     /// The number of `Take`s that have been answered.
     answered: u64,
+}
+
+impl Share {
+    fn is_awaited(&self, now: Instant) -> bool {
+        self.taking.is_some() && self.taken_at.is_some_and(|taken_at| now < taken_at + TAKE_OVERDUE)
+    }
 }
 
 /// The wait of a suspect for this consumer to become idle.
@@ -105,7 +119,7 @@ impl Pull {
         match in_turn.clone().find(|partition| self.shares[*partition].has_suspect) {
             Some(partition) if is_idle => {
                 self.drain = None;
-                return vec![self.take(partition, Take { count: 1, is_idle })];
+                return vec![self.take(partition, Take { count: 1, is_idle }, now)];
             }
             Some(_) if self.is_draining(now) => return Vec::new(),
             Some(_) => {}
@@ -114,19 +128,22 @@ impl Pull {
 
         let is_ready =
             |partition: &usize| self.shares[*partition].has_ready && self.shares[*partition].taking.is_none();
-        let ready: Vec<usize> = in_turn.filter(is_ready).take(room as usize).collect();
+        let awaited = self.shares.iter().filter(|share| share.is_awaited(now)).count();
+        let takes_max = TAKES_MAX.saturating_sub(awaited).min(room as usize);
+        let ready: Vec<usize> = in_turn.filter(is_ready).take(takes_max).collect();
         let mut takes = Vec::new();
         for (left, partition) in (1..=ready.len() as u32).rev().zip(ready) {
             let count = room.div_ceil(left);
             room -= count;
-            takes.push(self.take(partition, Take { count, is_idle: false }));
+            takes.push(self.take(partition, Take { count, is_idle: false }, now));
         }
         takes
     }
 
-    fn take(&mut self, partition: usize, take: Take) -> (usize, Take) {
+    fn take(&mut self, partition: usize, take: Take, now: Instant) -> (usize, Take) {
         self.turn = partition + 1;
         self.shares[partition].taking = Some(take.count);
+        self.shares[partition].taken_at = Some(now);
         self.shares[partition].may_isolate = take.is_idle;
         (partition, take)
     }
@@ -186,6 +203,20 @@ mod tests {
         answer(&mut pull, 0, 1, PullStatus { has_ready: false, ..READY });
         answer(&mut pull, 1, 3, READY);
         assert_eq!(planned(&mut pull, now), [(1, 3)]);
+    }
+
+    #[test]
+    fn credit_is_not_fragmented_and_slow_partitions_hold_up_no_other() {
+        let now = Instant::now();
+        let mut pull = Pull::new(9, 100, 0);
+        (0..9).for_each(|partition| pull.on_status(partition, READY));
+        assert_eq!(planned(&mut pull, now), [(0, 25), (1, 25), (2, 25), (3, 25)]);
+        answer(&mut pull, 0, 5, READY);
+        assert_eq!(planned(&mut pull, now), [(4, 20)]);
+
+        pull.on_status(0, READY);
+        assert_eq!(planned(&mut pull, now), []);
+        assert_eq!(planned(&mut pull, now + TAKE_OVERDUE), [(5, 2), (6, 1), (7, 1), (8, 1)]);
     }
 
     #[test]
