@@ -16,6 +16,7 @@ mod activity;
 mod finished_jobs;
 mod time;
 mod reads;
+mod browse;
 mod search;
 
 use std::fmt;

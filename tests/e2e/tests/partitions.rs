@@ -95,6 +95,29 @@ async fn operations_by_id_by_handle_and_by_filter_are_exact() {
 }
 
 #[tokio::test]
+async fn pages_are_full_and_in_order_across_partitions() {
+    let (cluster, shop) = start().await;
+    shop.publish((0..25).rev().map(|id| keyed(id).delay(HOUR * (id as u32 + 1))).collect()).await.unwrap();
+
+    let mut raw = InventoryClient::connect(format!("http://{}", cluster.client_addresses()[0])).await.unwrap();
+    let state = v1::MessageState::Scheduled.into();
+    let mut request = v1::BrowseMessagesRequest {
+        queue: QUEUE.into(),
+        state,
+        page_size: 10,
+        with_bodies: true,
+        ..Default::default()
+    };
+    for ids in [0..10, 10..20, 20..25] {
+        let page = raw.browse_messages(in_shop(request.clone())).await.unwrap().into_inner();
+        let bodies: Vec<_> = page.messages.into_iter().map(|it| it.message.unwrap().body).collect();
+        assert_eq!(bodies, Vec::from_iter(ids.map(|id| id.to_string())));
+        request.page_token = page.next_page_token;
+    }
+    assert!(request.page_token.is_empty());
+}
+
+#[tokio::test]
 async fn a_prefetch_of_one_reaches_every_partition_and_groups_keep_their_order() {
     let (_cluster, shop) = start().await;
     let message = |number: usize| PublishMessage::new(QUEUE, number.to_string()).group(format!("g{}", number % 10));

@@ -1,47 +1,20 @@
-//! Searches and pages of messages, and the errors of failed ones.
+//! Searches for messages, and the errors of failed ones.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use bytes::{Buf as _, Bytes};
-use dwell_proto::api::{MessageStream, Operation};
+use dwell_proto::api::MessageStream;
 use dwell_proto::v1;
 use futures::{TryStreamExt as _, stream};
 use tonic::Status;
 
 use super::Coordinator;
-use crate::error::invalid_token;
 use crate::sum::Sum as _;
 
 /// The number of messages that a search returns if its request has no limit.
 const LIMIT_DEFAULT: usize = 100;
 /// The maximum length of [`v1::ListErrorGroupsResponse::groups`].
 const ERROR_GROUPS_MAX: usize = 1000;
-
-/// A request for a page of messages.
-pub trait Paged: Operation + Clone {
-    /// Returns the request's page token.
-    fn page_token(&mut self) -> &mut Bytes;
-
-    /// Returns whether a page has no messages, and the token of the next one.
-    fn next_page_token(page: &mut Self::Response) -> (bool, &mut Bytes);
-}
-
-macro_rules! paged {
-    ($($request:ident),*) => {$(
-        impl Paged for v1::$request {
-            fn page_token(&mut self) -> &mut Bytes {
-                &mut self.page_token
-            }
-
-            fn next_page_token(page: &mut Self::Response) -> (bool, &mut Bytes) {
-                (page.messages.is_empty(), &mut page.next_page_token)
-            }
-        }
-    )*};
-}
-
-paged!(BrowseMessagesRequest, ExportMessagesRequest);
 
 impl Coordinator {
     /// Searches the partitions in turn. The search is `done` only when the last one is.
@@ -77,30 +50,6 @@ impl Coordinator {
             let updates = (!update.done).then_some(updates);
             Ok(Some((total, (coordinator, request, partitions, updates, finished, room))))
         })))
-    }
-
-    /// Returns the pages of each partition in turn, so the order holds only within a partition. The first byte of a page
-    /// token is the partition.
-    pub async fn page_in_turn<P: Paged>(&self, mut request: P) -> Result<P::Response, Status> {
-        let token = request.page_token();
-        let mut partition = token.try_get_u8().map_or(0, usize::from);
-        if partition >= self.count() {
-            return Err(invalid_token());
-        }
-
-        loop {
-            let mut page = self.call(partition, request.clone()).await?;
-            let (is_empty, token) = P::next_page_token(&mut page);
-            partition += usize::from(token.is_empty());
-            if partition == self.count() {
-                return Ok(page);
-            }
-            if !token.is_empty() || !is_empty {
-                *token = [&[partition as u8][..], token].concat().into();
-                return Ok(page);
-            }
-            request.page_token().clear();
-        }
     }
 
     /// Merges the error groups of all partitions. Only the final response has any.

@@ -206,8 +206,8 @@ operations! {
         ListFinishedJobsRequest => inventory.list_finished_jobs, Content, list_finished_jobs, |it| vec![Browse(&it.queue)];
         ListErrorGroupsRequest => inventory.list_error_groups, Content, list_error_groups,
             |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
-        ExportMessagesRequest => inventory.export_messages, Content, page_in_turn, |it| vec![Browse(&it.queue)];
-        BrowseMessagesRequest => inventory.browse_messages, Content, page_in_turn, |it| vec![Browse(&it.queue)];
+        ExportMessagesRequest => inventory.export_messages, Content, export, |it| vec![Browse(&it.queue)];
+        BrowseMessagesRequest => inventory.browse_messages, Content, browse, |it| vec![Browse(&it.queue)];
         SearchMessagesRequest => inventory.search_messages, Content, search,
             |it| vec![if it.queue.is_empty() { Admitted } else { Browse(&it.queue) }];
         ForecastRequest => inventory.forecast, Status, forecast, |it| vec![viewed(&it.queue)];
