@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dwell_proto::limits::PAGE_SIZE_MAX;
-use dwell_proto::v1::{self, QueueStatus};
+use dwell_proto::v1::{self, QueueStatus, WaitCause};
 use futures::future::try_join_all;
 use tonic::Status;
 
@@ -36,7 +36,8 @@ impl Coordinator {
     /// Describes a queue with the totals of all partitions, and the health of the worst.
     pub async fn describe_queue(&self, request: v1::DescribeQueueRequest) -> Result<v1::DescribeQueueResponse, Status> {
         if !request.allow_partial {
-            let queues = self.call_all(request).await?.into_iter().filter_map(|answer| answer.queue);
+            let answers = self.call_all(request).await?.into_iter().enumerate();
+            let queues = answers.filter_map(|(partition, answer)| Some(attributed(partition, answer.queue?)));
             return Ok(v1::DescribeQueueResponse { queue: queues.reduce(merged) });
         }
 
@@ -45,7 +46,7 @@ impl Coordinator {
         let mut missing = Vec::new();
         for (partition, answer) in (0..).zip(answers) {
             match answer {
-                Ok(answer) => queues.extend(answer.queue),
+                Ok(answer) => queues.extend(answer.queue.map(|queue| attributed(partition as usize, queue))),
                 Err(status) if is_uncertain(&status) && missing.len() + 1 < self.count() => missing.push(partition),
                 Err(status) => return Err(status),
             }
@@ -70,6 +71,7 @@ impl Coordinator {
 
     async fn queues_by_name(&self, request: v1::ListQueuesRequest) -> Result<v1::ListQueuesResponse, Status> {
         let mut page = self.first(request.clone()).await?;
+        page.queues = page.queues.into_iter().map(|queue| attributed(0, queue)).collect();
         let Some(last) = page.queues.last().map(|queue| queue.name.clone()) else { return Ok(page) };
 
         let others = (1..self.count()).map(|partition| self.queues_through(partition, request.clone(), &last));
@@ -125,13 +127,23 @@ impl Coordinator {
         let mut queues: Vec<v1::Queue> = Vec::new();
         loop {
             let page = self.call(partition, request.clone()).await?;
-            queues.extend(page.queues);
+            queues.extend(page.queues.into_iter().map(|queue| attributed(partition, queue)));
             if page.next_page_token.is_empty() || queues.last().is_some_and(|queue| *queue.name >= *last) {
                 return Ok(queues);
             }
             request.page_token = page.next_page_token;
         }
     }
+}
+
+/// Names the partition in the explanation of a problem, whose numbers are not those of the whole queue.
+fn attributed(partition: usize, mut queue: v1::Queue) -> v1::Queue {
+    if let Some(health) = &mut queue.health
+        && matches!(health.status(), QueueStatus::Stalled | QueueStatus::Failing | QueueStatus::Late)
+    {
+        health.explanation = format!("In partition {partition}: {}", health.explanation);
+    }
+    queue
 }
 
 fn merged(mut total: v1::Queue, other: v1::Queue) -> v1::Queue {
@@ -151,12 +163,22 @@ fn merged(mut total: v1::Queue, other: v1::Queue) -> v1::Queue {
     total.oldest_due_at_ms =
         [total.oldest_due_at_ms, other.oldest_due_at_ms].into_iter().filter(|at_ms| *at_ms != 0).min().unwrap_or(0);
 
-    let rank = |health: &v1::QueueHealth| STATUSES.iter().position(|status| *status == health.status());
-    total.health = [total.health, other.health].into_iter().flatten().min_by_key(rank);
+    total.health = [total.health, other.health].into_iter().flatten().reduce(merged_health);
     for warning in other.warnings {
         if !total.warnings.contains(&warning) {
             total.warnings.push(warning);
         }
     }
     total
+}
+
+/// Returns the worse of two healths, with the attempts of both.
+fn merged_health(one: v1::QueueHealth, other: v1::QueueHealth) -> v1::QueueHealth {
+    let recent_attempts = one.recent_attempts + other.recent_attempts;
+    let recent_failures = one.recent_failures + other.recent_failures;
+    // A partition does not see the workers that are busy with the messages of another.
+    let rank = |health: &v1::QueueHealth| {
+        (STATUSES.iter().position(|status| *status == health.status()), health.cause() == WaitCause::NoConsumers)
+    };
+    v1::QueueHealth { recent_attempts, recent_failures, ..std::cmp::min_by_key(one, other, rank) }
 }
