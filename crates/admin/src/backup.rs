@@ -8,9 +8,10 @@
 //! - If an operator sets cluster time during the backup, no namespace in the backup has a newer time adjustment than
 //!   the system group. A namespace with a newer adjustment would ignore the cluster's clock after a restore.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bytesize::ByteSize;
 use dwell_backup::{Backup, Base, ChunkWriter, Position, Repository};
 use dwell_client::{Client, Consistency, DEFAULT_NAMESPACE, Error, ErrorReason, Namespace};
@@ -97,6 +98,22 @@ async fn namespaces(client: &Client) -> Result<Vec<Namespace>, Error> {
         .collect())
 }
 
+/// Describes the problem if `groups` has only some partitions of the namespace `name`, as after a salvage.
+fn incomplete(name: &str, groups: &[Namespace]) -> Option<String> {
+    let is_partition = |group: &&Namespace| group.name.split_once('#').is_some_and(|(whole, _)| whole == name);
+    let partitions: Vec<_> = groups.iter().filter(is_partition).collect();
+    let first = partitions.first()?;
+    (partitions.len() < first.partitions as usize).then(|| {
+        format!(
+            "namespace `{name}` has only {} of its {} partitions, so each can only be backed up and restored by its own \
+             name, such as `{}`",
+            partitions.len(),
+            first.partitions,
+            first.name
+        )
+    })
+}
+
 /// Returns whether the catalog confirms that a namespace is gone or being deleted.
 async fn is_deleted(client: &Client, name: &str) -> bool {
     namespaces(client).await.is_ok_and(|all| all.iter().all(|namespace| namespace.name != name))
@@ -141,15 +158,22 @@ impl Transfer<'_> {
         for new in now.iter().filter(|now| bases.iter().all(|base| base.group_id != now.group_id)) {
             self.report.notice(&format!("namespace `{}` was created during the backup and is not included", new.name));
         }
+        for name in BTreeSet::from_iter(now.iter().filter_map(|group| Some(group.name.split_once('#')?.0))) {
+            incomplete(name, &now).inspect(|problem| self.report.notice(problem));
+        }
         bases.insert(0, system);
         Ok(bases)
     }
 
-    /// Copies a namespace, or each of its partitions.
+    /// Copies a namespace, each of its partitions, or the one partition that `name` names.
     async fn copy_namespace(&mut self, name: &str, node: Option<u64>) -> anyhow::Result<Vec<Base>> {
-        ensure!(!name.contains('#'), "`{name}` is one partition, which cannot be backed up alone; name its namespace");
+        let groups = self.groups_of(name).await?;
+        if let Some(problem) = incomplete(name, &groups) {
+            bail!(problem);
+        }
+
         let mut bases = Vec::new();
-        for group in self.groups_of(name).await? {
+        for group in groups {
             bases.push(self.copy(&group.name, node).await?);
         }
         Ok(bases)

@@ -243,6 +243,7 @@ impl Client {
     }
 
     /// Returns the Raft groups of one namespace, or the one partition that `name` names. See [`Self::list_groups`].
+    /// The partitions that a salvage has dropped are left out.
     ///
     /// # Errors
     ///
@@ -253,7 +254,8 @@ impl Client {
             return Ok(vec![namespace]);
         }
         let names = (0..namespace.partitions).map(|index| format!("{name}#{index}"));
-        futures::future::try_join_all(names.map(|name| self.describe_namespace(name))).await
+        let partitions = futures::future::join_all(names.map(|name| self.describe_namespace(name))).await;
+        partitions.into_iter().filter(|partition| !matches!(partition, Err(Error::NotFound(_)))).collect()
     }
 
     async fn read_namespaces(&self, by_group: bool) -> Result<Vec<v1::Namespace>, Error> {

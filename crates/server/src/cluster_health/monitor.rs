@@ -10,7 +10,7 @@ use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::peer::announcer::Announcer;
 use dwell_consensus::peer::reports::{Problems, ReplicaFault, Report};
 use dwell_consensus::types::{GroupId, NodeId};
-use dwell_machine::NamespaceRecord;
+use dwell_machine::{NamespaceRecord, Partition};
 use dwell_metrics::RegistryExt as _;
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::v1::cluster_health::Verdict;
@@ -108,10 +108,13 @@ impl HealthMonitor {
         let namespace = catalog.by_group_id(subject.group_id).map(|record| record.namespace());
         for record in catalog.namespaces().filter(|record| is_whole_cluster || Some(record.namespace()) == namespace) {
             let lead = leads.get(&record.group_id);
+            let lacks_sibling =
+                |partition: Partition| catalog.groups_of(record.namespace()).len() < partition.count as usize;
             namespaces.push(NamespaceFacts {
                 name: record.name.clone(),
                 voter_ids: deciding_voters(record, &leads, &reachable),
                 is_leaderless: record.group_id != subject.group_id && lead.is_none(),
+                is_orphan: record.partition.is_some_and(lacks_sibling),
                 has_unhealthy_outbox: lead.is_some_and(|(_, lead)| lead.has_unhealthy_outbox),
             });
         }
@@ -143,6 +146,7 @@ impl HealthMonitor {
             name: DEFAULT_NAMESPACE.to_owned(),
             voter_ids: voters.map(|(node_id, _)| *node_id).collect(),
             is_leaderless: false,
+            is_orphan: false,
             has_unhealthy_outbox: self.has_unhealthy_outbox.load(Ordering::Relaxed),
         }
     }

@@ -48,6 +48,8 @@ pub struct NamespaceFacts {
     pub voter_ids: Vec<NodeId>,
     /// Whether no node claims to lead it. Never set for the group's own namespace, which has [`Facts::leader_id`].
     pub is_leaderless: bool,
+    /// Whether this is a partition of a namespace that has lost another in a salvage.
+    pub is_orphan: bool,
     pub has_unhealthy_outbox: bool,
 }
 
@@ -137,7 +139,7 @@ fn assess_namespaces(facts: &Facts, viewer: &Viewer<'_>, health: &mut v1::Cluste
     for namespace in &facts.namespaces {
         let name = &namespace.name;
         let at_risk = at_risk(namespace, &facts.reachable);
-        if at_risk.is_none() && !namespace.is_leaderless && !namespace.has_unhealthy_outbox {
+        if at_risk.is_none() && !namespace.is_leaderless && !namespace.is_orphan && !namespace.has_unhealthy_outbox {
             continue;
         }
         if !(viewer.sees_namespace)(name) {
@@ -146,6 +148,9 @@ fn assess_namespaces(facts: &Facts, viewer: &Viewer<'_>, health: &mut v1::Cluste
         }
 
         match &at_risk {
+            _ if namespace.is_orphan => {
+                outages.push(format!("`{name}` belongs to a namespace that has lost a partition"))
+            }
             Some(risk) if risk.majority_lost => outages.push(describe_risk(risk)),
             _ if namespace.is_leaderless => outages.push(format!("namespace `{name}` has no leader")),
             Some(risk) => risks.push(describe_risk(risk)),

@@ -222,6 +222,11 @@ impl Stores {
             omitted.insert(record.namespace().to_owned());
         }
         // A namespace that lacks a partition could not be used.
+        let lacks_partition = |record: &&Arc<NamespaceRecord>| {
+            let listed = namespaces.iter().filter(|other| other.namespace() == record.namespace()).count();
+            record.partition.is_some_and(|partition| listed < partition.count as usize)
+        };
+        omitted.extend(namespaces.iter().filter(lacks_partition).map(|record| record.namespace().to_owned()));
         parts.retain(|(record, _)| !omitted.contains(record.namespace()));
         let omitted = Vec::from_iter(omitted);
 

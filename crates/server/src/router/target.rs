@@ -108,7 +108,7 @@ impl Targets {
         }
 
         let first = groups.first().ok_or_else(|| RequestError::no_namespace(&name))?;
-        // A restore can omit a partition, so the groups do not tell how many there are.
+        // A salvage can drop a partition, so the groups do not tell how many there are.
         let count = first.partition.filter(|_| first.name != name).map(|partition| partition.count as usize);
         let index = call.head.extensions().get::<InPartition>().map(|partition| partition.0);
         let record = match count.and(index) {
@@ -221,7 +221,10 @@ fn find_partition(groups: &[Arc<NamespaceRecord>], index: usize) -> Option<Arc<N
 }
 
 fn missing_partition(namespace: &str, index: usize) -> Status {
-    unavailable(format!("partition {index} of namespace `{namespace}` was not restored; restore all of its partitions"))
+    unavailable(format!(
+        "partition {index} of namespace `{namespace}` was lost in a salvage; back up the other partitions, and delete the \
+         namespace (see docs/operations/recovery.md)"
+    ))
 }
 
 /// Returns whether the local replica's view of the leadership is at least as recent as the view reported by peers. The

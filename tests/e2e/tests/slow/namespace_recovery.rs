@@ -81,7 +81,7 @@ async fn check_namespaces(client: &Client, names: &[&str]) {
 }
 
 /// Waits until a namespace has three identical replicas.
-async fn wait_for_equal_digests(client: &Client, name: &str) {
+pub async fn wait_for_equal_digests(client: &Client, name: &str) {
     let client = client.with_namespace(name);
     let are_equal = async || client.digest().await.is_ok_and(|digest| digest.nodes.len() == 3 && digest.is_equal());
     until("three replicas are identical", are_equal).await;
@@ -318,7 +318,7 @@ async fn run_salvage(cluster: &TestCluster, more: &[&str]) -> Output {
 }
 
 /// Runs `dwell cluster salvage` on node 1. Returns the JSON output and whether the command succeeded.
-async fn salvage(cluster: &TestCluster, more: &[&str]) -> (Value, bool) {
+pub async fn salvage(cluster: &TestCluster, more: &[&str]) -> (Value, bool) {
     let output = run_salvage(cluster, more).await;
     (serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}")), output.status.success())
 }

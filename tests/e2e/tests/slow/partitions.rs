@@ -8,7 +8,7 @@ use dwell_client::{
     Client, ConsumeOptions, MutationOutcome, NamespaceSettings, PublisherOptions, QueueSettings, RestorePart,
     RestorePoint, Target,
 };
-use dwell_test_support::environment::{TestCluster, binary, now_ms, patient, until};
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, patient, until};
 use futures::future::try_join_all;
 use futures::{TryStreamExt as _, stream};
 use tokio::task::JoinSet;
@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use crate::command_line::Shell;
 use crate::partitions::{QUEUE, hosts, keyed, next, partition_of, shop};
 use crate::slow::backup::{Fresh, create};
+use crate::slow::namespace_recovery::{salvage, wait_for_equal_digests};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_publish_is_stored_once_while_leaders_and_coordinators_are_killed() {
@@ -100,6 +101,38 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_salvaged_partition_is_not_taken_for_its_namespace() {
+    let mut cluster = TestCluster::start(&[]).await.unwrap();
+    let shop = shop(&cluster.client(), NamespaceSettings::default().replicas(1)).await;
+    shop.publish((0..30).map(keyed).collect()).await.unwrap();
+    let survivor = hosts(&cluster).await.iter().position(|node| node.id() == 1).unwrap();
+    wait_for_equal_digests(&cluster.client(), "default").await;
+
+    cluster.kill_all().await.unwrap();
+    for lost in [2, 3] {
+        cluster.remove_node(lost).unwrap();
+    }
+    assert!(salvage(&cluster, &["--accept-loss"]).await.1);
+    cluster.start_all().unwrap();
+    cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+
+    let shell = Shell { servers: cluster.client_addresses() };
+    let client = Client::connect_with(cluster.client_addresses(), patient()).unwrap();
+    let partition = format!("shop#{survivor}");
+    let warnings = client.leader_status().await.unwrap().health.unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("has lost a partition")), "{warnings:?}");
+    assert!(shell.run_ok("namespace describe shop").await.contains(&partition));
+
+    let directory = tempfile::tempdir().unwrap();
+    let repository = directory.path().to_str().unwrap();
+    assert_eq!(shell.run(&format!("backup create --namespace shop --to {repository}")).await.0, Some(1));
+    shell.run_ok(&format!("backup create --namespace {partition} --to {repository}")).await;
+    shell.run_ok(&format!("namespace restore rescued --source {partition} --from {repository} --replicas 1")).await;
+    let expected = (0..30).filter(|id| dwell_partitions::partition_of_key(&id.to_string(), 3) == survivor).count();
+    assert_eq!(client.with_namespace("rescued").queue_counts(QUEUE).await.unwrap().ready, expected as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_resumes_or_omits_its_partitions_together() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     shop(&cluster.client(), NamespaceSettings::default()).await.publish((0..30).map(keyed).collect()).await.unwrap();
@@ -133,7 +166,6 @@ async fn a_namespace_is_restored_from_its_backup_and_from_the_archive() {
 
     shop.publish((0..30).map(keyed).collect()).await.unwrap();
     shell.run_ok(&format!("backup create --namespace shop --to {backups}")).await;
-    assert_eq!(shell.run(&format!("backup create --namespace shop#0 --to {backups}")).await.0, Some(1));
     Fresh::new(1).restore(backups.as_ref(), 1).await.unwrap_err();
     shop.publish((30..40).map(keyed).collect()).await.unwrap();
 
