@@ -16,6 +16,10 @@ tests:
         values: 1x20
       - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="unexported", queue="mail", status="stalled", cause="retries"}'
         values: 1x20
+      - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="shop#0", queue="orders", status="stalled", cause="retries"}'
+        values: 1x20
+      - series: 'dwell_queue_status{job="dwell", cluster="fires", instance="1", namespace="shop#1", queue="orders", status="stalled", cause="retries"}'
+        values: 1x20
       - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
         values: 1x20
       - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="2", namespace="default"}'
@@ -36,6 +40,8 @@ tests:
           - labels: ALERTS{alertname="DwellWorkStalled", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="daily", severity="critical"}
             value: 1
           - labels: ALERTS{alertname="DwellWorkStalled", alertstate="firing", cluster="fires", job="dwell", namespace="unexported", queue="mail", severity="critical"}
+            value: 1
+          - labels: ALERTS{alertname="DwellWorkStalled", alertstate="firing", cluster="fires", job="dwell", namespace="shop", queue="orders", severity="critical"}
             value: 1
 
   # Failed attempts that soon succeed do not trigger the alert.

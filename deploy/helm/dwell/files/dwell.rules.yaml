@@ -9,11 +9,18 @@ groups:
     rules:
       # The server decides what is too long, from each queue's `stalled_after`. Followers may lag, so they are ignored.
       # The leader is not selected instead, because a node does not report its role in every namespace.
+      # Partitions, such as `shop#3`, alert once under the name of their namespace. `group` keeps their series apart until then.
       - alert: DwellWorkStalled
         expr: |
           max by (job, cluster, namespace, queue) (
-            dwell_queue_status{status="stalled"}
-            unless on (job, cluster, instance, namespace) dwell_namespace_is_leader == 0
+            label_replace(
+              label_join(
+                dwell_queue_status{status="stalled"}
+                unless on (job, cluster, instance, namespace) dwell_namespace_is_leader == 0,
+                "group", "", "namespace"
+              ),
+              "namespace", "$1", "group", "(.*)#.*"
+            )
           )
         for: 2m
         labels:
@@ -28,8 +35,14 @@ groups:
       - alert: DwellWorkFailing
         expr: |
           max by (job, cluster, namespace, queue) (
-            dwell_queue_status{status="failing"}
-            unless on (job, cluster, instance, namespace) dwell_namespace_is_leader == 0
+            label_replace(
+              label_join(
+                dwell_queue_status{status="failing"}
+                unless on (job, cluster, instance, namespace) dwell_namespace_is_leader == 0,
+                "group", "", "namespace"
+              ),
+              "namespace", "$1", "group", "(.*)#.*"
+            )
           )
         for: 10m
         labels:
