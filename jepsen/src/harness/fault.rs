@@ -164,12 +164,15 @@ impl Fault {
 
     /// Returns `true` if the fault needs nodes that have a disk watermark.
     pub fn needs_watermark(self) -> bool {
-        self.blocks_publishes() || self == Fault::DiskLowOne
+        matches!(self, Fault::Backlog | Fault::DiskLowAll | Fault::DiskLowOne)
     }
 
-    /// Returns `true` if the fault takes a majority to its watermark, so that publishes are rejected and schedules wait.
-    pub fn blocks_publishes(self) -> bool {
-        matches!(self, Fault::Backlog | Fault::DiskLowAll)
+    /// Returns `true` if the fault can take a leader or a majority to its watermark, so that schedules wait.
+    ///
+    /// In a partitioned namespace, the follower whose disk is low may lead another partition until it has handed over.
+    pub fn may_stop_schedules(self, is_partitioned: bool) -> bool {
+        matches!(self, Fault::Backlog | Fault::DiskLowAll | Fault::DiskFull)
+            || self == Fault::DiskLowOne && is_partitioned
     }
 
     /// Returns `true` if a connected majority, where the fault leaves one, must keep serving.

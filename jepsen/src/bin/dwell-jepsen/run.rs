@@ -113,7 +113,8 @@ pub async fn once(common: &CommonArguments, planned: &PlannedRun, sandbox: &Sand
     begin(&recorder, common.nodes - u64::from(act.plan.count(Fault::Membership) > 0));
     let spares = act.plan.count(Fault::Membership).min(NEW_NODES_MAX);
     let has_watermark = Fault::all().iter().any(|fault| fault.needs_watermark() && act.plan.count(*fault) > 0);
-    let cast = Requirements { spares, has_watermark, ..Requirements::default() };
+    let is_partitioned = planned.is_partitioned;
+    let cast = Requirements { spares, has_watermark, is_partitioned, ..Requirements::default() };
     let cluster = start(common, &planned.directory, planned.seed, cast, &recorder, sandbox).await?;
     act.perform(common, planned, &cluster, &recorder).await
 }
@@ -135,6 +136,8 @@ pub struct Requirements {
     pub spared: Option<NodeId>,
     /// Whether nodes reject publishes once their disk is half full. If `false`, the disks can fill completely.
     pub has_watermark: bool,
+    /// Whether the namespace under test will have partitions.
+    pub is_partitioned: bool,
     /// Additional environment variables for the servers.
     pub environment: Vec<(&'static str, String)>,
 }
@@ -144,7 +147,7 @@ pub async fn start(
     common: &CommonArguments,
     directory: &Path,
     seed: u64,
-    Requirements { spares, spared, has_watermark, environment }: Requirements,
+    Requirements { spares, spared, has_watermark, is_partitioned, environment }: Requirements,
     recorder: &Recorder,
     sandbox: &Sandbox,
 ) -> anyhow::Result<Arc<Cluster>> {
@@ -153,7 +156,7 @@ pub async fn start(
     }
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     announce(sandbox);
-    let events = listen(recorder, directory)?;
+    let events = listen(recorder, directory, is_partitioned)?;
     let disk_bytes = common.disk_mib << 20;
     let watermark_bytes = if has_watermark { watermark_bytes(disk_bytes) } else { 0 };
     let mut options = ClusterOptions {
@@ -314,13 +317,13 @@ pub fn clients(cluster: &Arc<Cluster>) -> anyhow::Result<Vec<Client>> {
 }
 
 /// Returns a sink that writes harness events to the history, `nemesis.log` and standard output.
-fn listen(recorder: &Recorder, directory: &Path) -> anyhow::Result<Events> {
+fn listen(recorder: &Recorder, directory: &Path, is_partitioned: bool) -> anyhow::Result<Events> {
     let path = directory.join("nemesis.log");
     let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
     let recorder = recorder.clone();
     let file = Mutex::new(file);
     Ok(Events::new(move |event| {
-        record(&recorder, event);
+        record(&recorder, event, is_partitioned);
         if event.kind == EventKind::Started {
             return;
         }
@@ -332,11 +335,11 @@ fn listen(recorder: &Recorder, directory: &Path) -> anyhow::Result<Events> {
     }))
 }
 
-fn record(recorder: &Recorder, event: &Event) {
+fn record(recorder: &Recorder, event: &Event, is_partitioned: bool) {
     let nodes = event.nodes.iter().map(|node| format!("n{node}"));
     let fault = event.fault.map(Fault::name).unwrap_or_default();
     if matches!(event.kind, EventKind::FaultStarted | EventKind::FaultStopped)
-        && event.fault.is_some_and(Fault::blocks_publishes)
+        && event.fault.is_some_and(|fault| fault.may_stop_schedules(is_partitioned))
     {
         recorder.watermark(event.kind == EventKind::FaultStarted);
     }
