@@ -74,7 +74,7 @@ pub fn replay<'a, S: Store>(
 pub fn confirm(step: &mut Step<'_, impl Store>, command: ConfirmTopologyChanges) -> Reply {
     let meta = step.meta.row();
     let through = command.through.min(meta.topology_applied);
-    if meta.partition.is_some_and(|partition| partition.index == 0) && through > meta.topology_confirmed {
+    if meta.partition.is_some() && through > meta.topology_confirmed {
         step.meta.set_topology_confirmed(through);
     }
     Reply::Done

@@ -31,7 +31,7 @@ pub struct Take {
     pub is_idle: bool,
 }
 
-/// A command that tells partition 0 which topology changes all other partitions have applied.
+/// A command that tells a partition which topology changes all partitions have applied.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct ConfirmTopologyChanges {
     /// The number of the last such change.

@@ -19,8 +19,8 @@ impl Machine {
         expiring.map(|lease| Lease { sequence: lease.sequence, token: lease.token }).collect()
     }
 
-    /// Returns the numbers of the last topology change that all partitions are known to have applied, which only
-    /// partition 0 tracks, and of the last that this one has applied.
+    /// Returns the numbers of the last topology change that all partitions are known to have applied, and of the last
+    /// that this one has applied.
     pub fn topology_numbers(&self) -> (u64, u64) {
         let meta = self.state.meta.row();
         (meta.topology_confirmed, meta.topology_applied)

@@ -109,7 +109,7 @@ pub(crate) struct MetaRecord {
     /// The number of the last [`crate::TopologyChange`] that this partition has applied.
     #[prost(uint64, tag = "151")]
     pub topology_applied: u64,
-    /// In partition 0, the number of the last change that all partitions are known to have applied.
+    /// The number of the last change that all partitions are known to have applied.
     #[prost(uint64, tag = "152")]
     pub topology_confirmed: u64,
 }

@@ -4,7 +4,7 @@ use dwell_proto::api::Operation;
 use dwell_proto::api::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_proto::peer::{SyncTopologyRequest, SyncTopologyResponse};
 use dwell_proto::v1::{self, ErrorReason};
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use tonic::Status;
 
 use super::Coordinator;
@@ -64,7 +64,10 @@ impl Coordinator {
             self.first(request.clone()).await
         };
         let response = match declared.await {
-            Err(status) if is_uncertain(&status) => return self.call_others(request).await.pop().ok_or(status),
+            Err(status) if is_uncertain(&status) => {
+                let subject = request.subject().to_owned();
+                return self.call_others(request, Some(subject)).await.pop().ok_or(status);
+            }
             declared => declared?,
         };
 
@@ -80,14 +83,15 @@ impl Coordinator {
         Ok(response)
     }
 
-    /// Lists the exchanges of partition 0, or else those that all others agree on. A lookup of one exchange also waits
+    /// Lists the exchanges of partition 0, or else those that the others agree on. A lookup of one exchange also waits
     /// until every partition has it.
     ///
     /// A list waits for nothing, because the AMQP gateways read one to authorize each connection.
     pub async fn list_exchanges(&self, request: v1::ListExchangesRequest) -> Result<v1::ListExchangesResponse, Status> {
         let response = match self.first(request.clone()).await {
             Err(status) if is_uncertain(&status) => {
-                let mut answers = self.call_others(request).await;
+                let subject = request.exact.then(|| request.prefix.clone());
+                let mut answers = self.call_others(request, subject).await;
                 let is_unanimous = answers.windows(2).all(|pair| names_in(&pair[0]).eq(names_in(&pair[1])));
                 return answers.pop().filter(|_| is_unanimous).ok_or(status);
             }
@@ -190,7 +194,11 @@ impl Coordinator {
         let relays = others.map(|partition| self.relay(source, partition, through));
         join_all(relays).await.into_iter().try_for_each(|relayed| relayed)?;
         if confirmed < through {
-            self.first(SyncTopologyRequest { confirm_through: through, ..SyncTopologyRequest::default() }).await?;
+            // Partition 0 comes last, so that its leader repeats this until the others know too.
+            let confirm = SyncTopologyRequest { confirm_through: through, ..SyncTopologyRequest::default() };
+            let others = (1..self.count()).map(|partition| (partition, confirm.clone()));
+            self.call_each(others).await.into_iter().try_for_each(|answer| answer.map(drop))?;
+            self.first(confirm).await?;
         }
         Ok(())
     }
@@ -228,10 +236,23 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Returns the responses of all partitions but the first, or none if any fails.
-    async fn call_others<O: Operation + Clone>(&self, request: O) -> Vec<O::Response> {
-        let calls = (1..self.count()).map(|partition| self.call(partition, request.clone()));
-        try_join_all(calls).await.unwrap_or_default()
+    /// Returns the responses of the partitions that can stand in for partition 0.
+    ///
+    /// The node that has failed often has other partitions too. If any does not answer, there are no responses unless
+    /// it is known to have the declarations of `subject`.
+    async fn call_others<O: Operation + Clone>(&self, request: O, subject: Option<String>) -> Vec<O::Response> {
+        let answers = self.call_each((1..self.count()).map(|partition| (partition, request.clone()))).await;
+        let witness = answers.iter().position(Result::is_ok).map(|position| position + 1);
+        if let Some(witness) = witness
+            && subject.is_some()
+            && answers.iter().any(Result::is_err)
+        {
+            let known = self.call(witness, SyncTopologyRequest { subject, ..SyncTopologyRequest::default() }).await;
+            if !known.is_ok_and(|known| !known.is_subject_pending && !known.is_paused) {
+                return Vec::new();
+            }
+        }
+        answers.into_iter().flatten().collect()
     }
 }
 

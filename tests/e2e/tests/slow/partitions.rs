@@ -101,6 +101,31 @@ async fn an_unavailable_partition_stops_no_other_and_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_starts_while_partition_0_and_another_are_unavailable() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let admin = cluster.client();
+    let mut settings = NamespaceSettings::default().replicas(1);
+    settings.partitions = 6;
+    admin.create_namespace("shop", settings).await.unwrap();
+    admin.with_namespace("shop").declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+
+    let mut victim = 0;
+    until("each node has two partitions", async || {
+        let groups = admin.groups_of("shop").await.unwrap();
+        victim = groups[0].node_ids[0];
+        let count_on = |node_id| groups.iter().filter(|it| it.r#move.is_none() && it.node_ids == [node_id]).count();
+        (1..=3).all(|node_id| count_on(node_id) == 2)
+    })
+    .await;
+    cluster.node(victim).unwrap().kill().await.unwrap();
+
+    let survivor = cluster.node(victim % 3 + 1).unwrap().client_address();
+    let shop = Client::connect_with([survivor], patient().namespace("shop")).unwrap();
+    shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    shop.consume(QUEUE, ConsumeOptions::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_salvaged_partition_is_not_taken_for_its_namespace() {
     let mut cluster = TestCluster::start(&[]).await.unwrap();
     let shop = shop(&cluster.client(), NamespaceSettings::default().replicas(1)).await;
