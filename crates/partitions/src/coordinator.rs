@@ -66,10 +66,14 @@ impl Coordinator {
         self.call(0, request).await
     }
 
-    /// Refuses an operation that concerns a single Raft group, or that cannot be exact.
+    /// Refuses an operation that cannot be exact.
     pub async fn refuse<O: Operation>(&self, _: O) -> Result<O::Response, Status> {
-        let method = O::PATH.rsplit('/').next().unwrap_or_default();
-        Err(refusal(format_args!("the operation `{method}`"), "use a namespace without partitions"))
+        Err(refusal_of::<O>("use a namespace without partitions"))
+    }
+
+    /// Refuses an operation that concerns a single Raft group.
+    pub async fn per_group<O: Operation>(&self, _: O) -> Result<O::Response, Status> {
+        Err(refusal_of::<O>("address one partition, by adding its index to the namespace, as in `shop#0`"))
     }
 
     /// Returns the next request of a stream, or `UNAVAILABLE` once the node is stopping. Cancel safe.
@@ -107,6 +111,11 @@ impl Coordinator {
     ) -> Vec<Result<O::Response, Status>> {
         join_all(parts.into_iter().map(|(partition, request)| self.call(partition, request))).await
     }
+}
+
+fn refusal_of<O: Operation>(remedy: &str) -> Status {
+    let method = O::PATH.rsplit('/').next().unwrap_or_default();
+    refusal(format_args!("the operation `{method}`"), remedy)
 }
 
 impl fmt::Debug for Coordinator {

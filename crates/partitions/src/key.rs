@@ -59,13 +59,15 @@ pub fn keyed_by<'a>(message: &'a PublishMessage, schedule: &'a str) -> Result<Op
     let mut names = names_of(message, schedule);
     let Some((field, text)) = names.next() else { return Ok(None) };
     let key = key_of(text);
-    match names.find(|(_, other)| key_of(other) != key) {
-        None => Ok(Some(text)),
-        Some((other_field, other)) => Err(ErrorReason::KeysDiffer.status(format!(
-            "in a partitioned namespace, `{other_field}` must have the same key as `{field}`; use \
-             `{{{key:.100}}}{other:.100}`"
-        ))),
-    }
+    let Some((other_field, other)) = names.find(|(_, other)| key_of(other) != key) else { return Ok(Some(text)) };
+
+    // No tag can contain such a key.
+    let remedy = match key.contains('}') {
+        true => "start both with the same tag, such as `{a}`".to_owned(),
+        false => format!("use `{{{key:.100}}}{other:.100}`"),
+    };
+    let problem = format!("in a partitioned namespace, `{other_field}` must have the same key as `{field}`; {remedy}");
+    Err(ErrorReason::KeysDiffer.status(problem))
 }
 
 /// Returns the names that are set, each after its field.
@@ -108,6 +110,7 @@ mod tests {
         assert_eq!(keyed_by(&message("", ""), "").unwrap(), None);
         assert_eq!(keyed_by(&message("{c7}order-19", "c7"), "").unwrap(), Some("c7"));
         assert!(keyed_by(&message("order-19", "c7"), "").unwrap_err().message().ends_with("use `{c7}order-19`"));
+        assert!(keyed_by(&message("order-19", "c}7"), "").unwrap_err().message().ends_with("such as `{a}`"));
         assert!(keyed_by(&message("order-19", ""), "nightly").is_err());
     }
 }

@@ -216,7 +216,7 @@ operations! {
         GetPauseStatusRequest => pause.get_pause_status, Status, get_pause_status, |_| vec![Admitted];
         ResumeNamespaceRequest => pause.resume_namespace, Change, resume, |_| vec![Administrator];
         GetTimeZonesRequest => zones.get_time_zones, Status, get_time_zones, |_| vec![User];
-        TransferLeaderRequest => membership.transfer_leader, Change, refuse, |_| vec![Administrator];
+        TransferLeaderRequest => membership.transfer_leader, Change, per_group, |_| vec![Administrator];
         AdvanceClockRequest => time.advance_clock, Change, advance_clock, |_| vec![Administrator];
     }
     Profile { is_diagnostic: true, ..Profile::new(Scope::Replica, Size::Small) } => {
@@ -230,24 +230,24 @@ operations! {
     }
     Profile { is_diagnostic: true, uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
         // Computing a state digest is restricted, because it reads all of a replica's data.
-        GetStateDigestRequest => cluster.get_state_digest, Status, refuse, |_| vec![Administrator];
+        GetStateDigestRequest => cluster.get_state_digest, Status, per_group, |_| vec![Administrator];
     }
     Profile { uses_own_files: true, ..Profile::new(Scope::Replica, Size::Small) } => {
-        ScrubRequest => cluster.scrub, Change, refuse, |_| vec![Administrator];
-        CreateSnapshotRequest => cluster.create_snapshot, Change, refuse, |_| vec![Administrator];
+        ScrubRequest => cluster.scrub, Change, per_group, |_| vec![Administrator];
+        CreateSnapshotRequest => cluster.create_snapshot, Change, per_group, |_| vec![Administrator];
     }
     Profile::new(Scope::Member, Size::Small) => {
         // Backups need a role, because a backup contains all data, including password hashes.
-        GetBackupIndexRequest => backups.get_backup_index, Status, refuse, |_| vec![Backup];
+        GetBackupIndexRequest => backups.get_backup_index, Status, per_group, |_| vec![Backup];
     }
     Profile { uses_own_files: true, ..Profile::new(Scope::Member, Size::Small) } => {
-        CreateBackupRequest => backups.create_backup, Change, refuse, |_| vec![Backup];
+        CreateBackupRequest => backups.create_backup, Change, per_group, |_| vec![Backup];
     }
     Profile::new(Scope::Namespace, Size::Upload) => {
         // Only a coordinator reaches a partition with these, after partition 0 has authorized the change itself.
-        SyncTopologyRequest => partitions.sync_topology, Status, refuse, |_| vec![User];
-        GetWorkloadRequest => partitions.get_workload, Status, refuse, |it| vec![viewed(&it.queue)];
-        AwaitReadyRequest => partitions.await_ready, Status, refuse, |it| vec![Read(&it.queue)];
+        SyncTopologyRequest => partitions.sync_topology, Status, per_group, |_| vec![User];
+        GetWorkloadRequest => partitions.get_workload, Status, per_group, |it| vec![viewed(&it.queue)];
+        AwaitReadyRequest => partitions.await_ready, Status, per_group, |it| vec![Read(&it.queue)];
         LoadTimeZonesRequest => zones.load_time_zones, Change, refuse, |_| vec![Administrator];
     }
     Profile::new(Scope::System, Size::Small) => {

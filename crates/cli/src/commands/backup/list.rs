@@ -45,6 +45,8 @@ impl Listed<5> for Backup {
     fn row(&self) -> [String; 5] {
         let names = BTreeSet::from_iter(self.bases.iter().map(|base| base.whole_namespace()));
         let namespaces = match names.first() {
+            // A partition that was backed up alone must not pass for its namespace.
+            _ if let [only] = &self.bases[..] => only.namespace.clone(),
             Some(only) if names.len() == 1 => (*only).to_owned(),
             _ => names.len().to_string(),
         };
