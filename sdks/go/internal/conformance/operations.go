@@ -42,6 +42,7 @@ func (r *runner) do(a arguments) (any, error) {
 		client, err := dwell.Connect(dwell.Config{
 			Servers: take[[]string](a, "servers"), User: a.text("user"), Password: dwell.NewSecret(a.text("password")),
 			TokenFile: a.text("token_file"), Timeout: a.duration("timeout"), DisableFollowLeader: follow != nil && !*follow,
+			Namespace: a.text("namespace"),
 			// Scenarios cause failures on purpose, so warnings are expected.
 			Logger: slog.New(slog.DiscardHandler),
 		})
