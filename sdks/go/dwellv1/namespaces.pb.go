@@ -378,7 +378,7 @@ type CreateNamespaceRequest struct {
 	Zones []string `protobuf:"bytes,3,rep,name=zones,proto3" json:"zones,omitempty"`
 	// The resource limits.
 	Quotas *Quotas `protobuf:"bytes,4,opt,name=quotas,proto3" json:"quotas,omitempty"`
-	// Not ready for use. The number of partitions, from 2 to 64, or 0 for an ordinary namespace. It cannot be changed.
+	// The number of partitions, from 2 to 64, or 0 for an ordinary namespace. It cannot be changed.
 	Partitions    uint32 `protobuf:"varint,5,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -160,6 +160,11 @@ async fn business_time_examples_work() {
     check_page("docs/guides/business-time.md").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_examples_work() {
+    check_page("docs/concepts/partitions.md").await;
+}
+
 #[test]
 fn output_must_match_except_for_wildcards_and_spacing() {
     assert!(output_matches("q/... recalled", "q/17   recalled\n"));

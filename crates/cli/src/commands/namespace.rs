@@ -29,8 +29,8 @@ pub enum NamespaceCommand {
         /// Place replicas only in this zone (repeatable) [default: any zone]
         #[arg(long = "zone", value_name = "ZONE")]
         zones: Vec<String>,
-        /// Spread the namespace's messages over this many Raft groups (2 to 64); not ready for use
-        #[arg(long, hide = true, value_parser = clap::value_parser!(u32).range(2..=64))]
+        /// Spread every queue over this many Raft groups (2 to 64); cannot be changed later [default: none]
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(2..=64))]
         partitions: Option<u32>,
         #[command(flatten)]
         settings: SettingsArguments,
@@ -238,12 +238,18 @@ impl Listed<7> for Namespace {
 
 async fn describe(client: &Client, name: &str, format: OutputFormat) -> anyhow::Result<()> {
     let reported = client.describe_namespace(name).await?;
-    let status = if reported.paused { client.pause_status(name).await? } else { None };
-    let namespace = &Namespace { paused: status.is_some(), ..reported };
+    // The details of a pause need every partition, and this command must show which one is unavailable.
+    let has_details = reported.paused && reported.leader_id.is_some();
+    let status = if has_details { client.pause_status(name).await? } else { None };
+    let namespace = &Namespace { paused: if has_details { status.is_some() } else { reported.paused }, ..reported };
+    let partitions = if namespace.partitions > 0 { client.groups_of(name).await? } else { Vec::new() };
     if format == OutputFormat::Json {
         let mut value = namespace.to_json();
         if let Some(status) = status {
             value["pause"] = json!(resources::PauseStatus::from(status));
+        }
+        if !partitions.is_empty() {
+            value["groups"] = partitions.iter().map(Namespace::to_json).collect();
         }
         return output::line(value);
     }
@@ -267,7 +273,10 @@ async fn describe(client: &Client, name: &str, format: OutputFormat) -> anyhow::
     if namespace.partitions > 0 {
         let place = |it: Namespace| format!("{} on {}, leader {}", it.name, placement_text(&it), leader_text(&it));
         rows.push(("partitions", namespace.partitions.to_string()));
-        rows.extend(client.groups_of(name).await?.into_iter().map(|partition| ("partition", place(partition))));
+        rows.extend(partitions.into_iter().map(|partition| ("partition", place(partition))));
+    }
+    if namespace.paused && !has_details {
+        rows.push(("paused", "yes; the details need a leader in every partition".to_owned()));
     }
     rows.extend(status.into_iter().flat_map(|status| pause::rows(name, status)));
     if namespace.usage_hidden {
