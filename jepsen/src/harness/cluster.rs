@@ -161,6 +161,11 @@ impl Cluster {
         group.split_once('#').map_or(group, |(namespace, _)| namespace)
     }
 
+    /// Returns a client for the queues of the namespace under test, which one of its partitions would not serve.
+    pub(crate) fn workload_client(&self) -> Client {
+        self.client.with_namespace(self.namespace())
+    }
+
     pub(crate) fn has_namespaces(&self) -> bool {
         self.entered.get().is_some()
     }

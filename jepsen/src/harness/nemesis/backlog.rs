@@ -29,7 +29,7 @@ impl Nemesis for Backlog {
             let fail_fast =
                 ClientOptions::default().retry_deadline(Duration::from_secs(2)).namespace(cluster.namespace());
             let fail_fast = Client::connect_with(cluster.client_addresses(), fail_fast)?;
-            self.refused = backlog::fill(cluster.client(), &fail_fast).await?;
+            self.refused = backlog::fill(&cluster.workload_client(), &fail_fast).await?;
             Ok(())
         }
         .boxed()
@@ -37,7 +37,7 @@ impl Nemesis for Backlog {
 
     fn stop<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
-            let consumed = backlog::consume(cluster.client()).await?;
+            let consumed = backlog::consume(&cluster.workload_client()).await?;
             Ok(Evidence::new(self.refused, format!("publish rejected: {}, {consumed} MiB consumed", self.refused)))
         }
         .boxed()

@@ -69,9 +69,9 @@ impl Nemesis for AllLow {
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
         async move {
             let message = || PublishMessage::new(QUEUE, "one");
-            cluster.client().declare_queue(QUEUE, QueueSettings::default()).await?;
+            cluster.workload_client().declare_queue(QUEUE, QueueSettings::default()).await?;
             let delayed = message().message_id(RECALLED).delay(Duration::from_secs(3600));
-            cluster.client().publish(vec![message(), delayed]).await?;
+            cluster.workload_client().publish(vec![message(), delayed]).await?;
             self.exits_before = exits(cluster);
             fill(cluster, &self.nodes)
         }
@@ -85,7 +85,7 @@ impl Nemesis for AllLow {
             let evidence = watermark_reached(cluster, &self.nodes).await;
             let check = async {
                 expect_rejection(&publisher).await?;
-                free_space(cluster.client()).await?;
+                free_space(&cluster.workload_client()).await?;
                 ensure!(exits(cluster) == self.exits_before, "a node exited");
                 Ok(())
             };

@@ -30,7 +30,7 @@ impl Nemesis for Unsent {
         async move {
             let Some(leader) = self.leader else { return Ok(()) };
             let node = cluster.node(leader)?;
-            unsent::publish(cluster.client()).await?;
+            unsent::publish(&cluster.workload_client()).await?;
             self.sleeper =
                 StalledConsumer::attach(&node.client_address(), cluster.namespace(), Arc::new(Tcp::default())).await;
             node.pause().await.map(drop)
@@ -41,7 +41,7 @@ impl Nemesis for Unsent {
     fn stop<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
             let Some(leader) = self.leader else { return Ok(Evidence::new(false, "no leader")) };
-            let recalled = unsent::recall(cluster.client()).await;
+            let recalled = unsent::recall(&cluster.workload_client()).await;
             cluster.node(leader)?.resume()?;
             let Some(sleeper) = self.sleeper.take().filter(|_| recalled) else {
                 return Ok(Evidence::new(false, "the consumer did not attach, or not all messages were recalled"));
