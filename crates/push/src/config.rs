@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The settings that all push queues on a node share.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The allowed destinations, in the forms that `docs/guides/push.md` describes.
+    /// The allowed destinations, in the forms that `docs/operations/push.md` describes.
     pub allow: Vec<String>,
     /// A PEM file of certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,

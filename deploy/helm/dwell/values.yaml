@@ -49,7 +49,7 @@ api:
 
 push:
   # The destinations that push queues may use: `public`, host names such as `*.example.com`, URL prefixes and CIDR
-  # ranges. An empty list disables HTTP push. See docs/guides/push.md, and also `networkPolicy.push`.
+  # ranges. An empty list disables HTTP push. See docs/operations/push.md, and also `networkPolicy.push`.
   allow: []
   proxy:
     # The HTTP proxy for push requests, as `http://HOST:PORT`. The network policy allows its port.

@@ -302,12 +302,12 @@ settings! {
     /// The destinations to which queues may push: `public`, IP addresses, CIDR ranges, host names, `*.DOMAIN` and URL
     /// prefixes. An entry can continue with `namespace=NAME`, `network=RANGE` and `proxy=none`. Without `network`, a name
     /// allows only public addresses. If empty, push is disabled. Use the same list on every node. See
-    /// docs/guides/push.md.
+    /// docs/operations/push.md.
     push_allow: Vec<String> = Vec::new(), example = r#"["https://example.com/hooks namespace=shop", "10.0.8.0/24"]"#;
     /// A PEM file of certificate authorities that push requests trust in addition to the system's.
     push_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/push-ca.pem""#;
     /// The HTTP proxy through which push connections are tunneled with `CONNECT`, as `http://HOST:PORT`. Environment
-    /// variables such as `HTTPS_PROXY` are ignored. See docs/guides/push.md.
+    /// variables such as `HTTPS_PROXY` are ignored. See docs/operations/push.md.
     push_proxy: Option<String> = None, example = r#""http://proxy.example.com:3128""#;
     /// A file that contains `USER:PASSWORD` for Basic authentication at `push_proxy`. It is read when the node starts.
     push_proxy_credentials_file: Option<PathBuf> = None, example = r#""/etc/dwell/push-proxy-credentials""#;

@@ -69,7 +69,7 @@ fn add_roles(fixture: &mut Fixture) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL and the `outbox` feature: `make test-cluster`"]
 async fn the_guides_users_can_cancel_what_they_publish() {
-    for (page, queue) in [("docs/guides/outbox.md", "timeouts"), ("docs/operations/kubernetes.md", "orders")] {
+    for (page, queue) in [("docs/operations/outbox.md", "timeouts"), ("docs/operations/kubernetes.md", "orders")] {
         let mut fixture = start_with_user_from(&read(page)).await;
         check_queue(&mut fixture, queue).await;
         check_delayed_exchange(&mut fixture, queue).await;
@@ -87,7 +87,7 @@ async fn the_helps_user_can_cancel_what_it_publishes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL, Django, SQLAlchemy and the `outbox` feature: `make test-cluster`"]
 async fn django_and_sqlalchemy_insert_with_the_documented_grants() {
-    let mut fixture = start_with_user_from(&read("docs/guides/outbox.md")).await;
+    let mut fixture = start_with_user_from(&read("docs/operations/outbox.md")).await;
     fixture.client.declare_queue("timeouts", QueueSettings::default()).await.unwrap();
     let relay_url = add_roles(&mut fixture);
     let tools = std::env::var_os("TOOLS_DIR").map(PathBuf::from);
