@@ -39,6 +39,16 @@ impl Arguments {
         Ok(self.find(name)?.map(Duration::from_secs_f64))
     }
 
+    /// Removes an optional list of objects, and converts each with `parse`, which must use all of its fields.
+    pub fn list<T>(&mut self, name: &str, parse: fn(&mut Arguments) -> anyhow::Result<T>) -> anyhow::Result<Vec<T>> {
+        let mut items = Vec::new();
+        for mut fields in self.find::<Vec<Arguments>>(name)?.unwrap_or_default() {
+            items.push(parse(&mut fields)?);
+            fields.end()?;
+        }
+        Ok(items)
+    }
+
     /// Fails if any argument is unused, so that no part of a scenario is silently ignored.
     pub fn end(self) -> anyhow::Result<()> {
         anyhow::ensure!(self.0.is_empty(), "unsupported arguments: {:?}", self.0.keys().collect::<Vec<_>>());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dwell_client::{
     Binding, Client, ClientOptions, Delivery, ExchangeSettings, Permission, ScheduleDefinition, Transaction,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::arguments::Arguments;
 use crate::queue::outgoing;
@@ -41,6 +41,19 @@ pub async fn transact(client: &Client, acks: Vec<Arc<Delivery>>, mut arguments: 
     }
     arguments.end()?;
     Ok(responses::stored(&client.transact(transaction).await?))
+}
+
+/// Lists the queues, schedules or calendars whose names start with the `prefix` argument.
+pub async fn list(client: &Client, objects: &str, mut arguments: Arguments) -> anyhow::Result<Value> {
+    let prefix = arguments.text("prefix")?;
+    arguments.end()?;
+    let answer: Value = match objects {
+        "queues" => client.list_queues(prefix).await?.iter().map(responses::queue).collect(),
+        "schedules" => client.list_schedules(prefix).await?.iter().map(responses::schedule).collect(),
+        "calendars" => client.list_calendars(prefix).await?.iter().map(responses::calendar).collect(),
+        _ => anyhow::bail!("unsupported operation: client.{objects}"),
+    };
+    Ok(answer)
 }
 
 /// Runs an operation on an exchange, schedule or user.
@@ -81,6 +94,7 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
             };
             let to: String = arguments.take("to")?;
             let version: u32 = arguments.find("version")?.unwrap_or(0);
+            let definition = definition.calendar(arguments.text("calendar")?);
             let definition = definition.message(outgoing(&to, &mut arguments)?);
             arguments.end()?;
             client.declare_schedule(name, definition.version(version)).await?;
@@ -88,8 +102,14 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
         }
         ("schedule", "trigger") => {
             arguments.end()?;
-            let firing = client.trigger_schedule(name).await?;
-            json!({ "outcome": responses::word(firing.outcome().as_str_name(), "FIRING_OUTCOME_") })
+            responses::firing(&client.trigger_schedule(name).await?)
+        }
+        ("schedule", "describe") => {
+            arguments.end()?;
+            let report = client.describe_schedule(name, 1).await?;
+            let mut answer = responses::schedule(&report.schedule.unwrap_or_default());
+            answer["history"] = report.history.iter().map(responses::firing).collect();
+            answer
         }
         ("schedule", "delete") => {
             arguments.end()?;

@@ -5,6 +5,8 @@
 mod variable;
 mod responses;
 mod arguments;
+mod calendar;
+mod search;
 mod client;
 mod message;
 mod queue;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{
-    Backoff, BrowseOptions, CalendarTiming, Client, ConflictAction, ConsumeOptions, FailedSettings, Filter, Handle,
+    Backoff, BrowseOptions, CalendarTiming, Client, ConflictAction, ConsumeOptions, FailedSettings, Handle,
     HistorySettings, MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
 };
 use futures::TryStreamExt as _;
@@ -14,8 +14,8 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::arguments::Arguments;
-use crate::responses;
 use crate::variable::Variable;
+use crate::{responses, search};
 
 /// Runs a queue operation. Returns the response and, optionally, a value to store in a scenario variable. If the
 /// operation targets a specific message, `located` identifies that message.
@@ -84,6 +84,7 @@ pub async fn queue(
             }
             found.iter().map(responses::standing).collect()
         }
+        "search" => search::search(client, Some(queue.as_str()), arguments).await?,
         "history" => {
             let id = arguments.text("id")?;
             arguments.end()?;
@@ -124,9 +125,7 @@ async fn administer(client: &Client, method: &str, queue: String, mut arguments:
         }
         "describe" => {
             arguments.end()?;
-            let described = client.describe_queue(queue).await?;
-            let counts = described.counts.unwrap_or_default();
-            json!({ "scheduled": counts.scheduled, "ready": counts.ready, "leased": counts.leased, "failed": counts.failed })
+            responses::queue(&client.describe_queue(queue).await?)
         }
         _ => anyhow::bail!("unsupported operation: queue.{method}"),
     };
@@ -182,12 +181,7 @@ async fn mutate_matching(
 }
 
 fn selection(queue: String, arguments: &mut Arguments) -> anyhow::Result<Selection> {
-    let headers: HashMap<String, String> = arguments.find("headers")?.unwrap_or_default();
-    let mut filter = headers.into_iter().fold(Filter::new(), |filter, (key, value)| filter.header(key, value));
-    if let Some(state) = arguments.find::<String>("state")? {
-        let state = MessageState::from_str_name(&format!("MESSAGE_STATE_{}", state.to_uppercase()));
-        filter = filter.state(state.context("unknown `state`")?);
-    }
+    let filter = search::filter(arguments)?;
     let all = arguments.flag("all")?;
     let selection = if all { Selection::all(queue) } else { Selection::matching(queue, filter) };
     Ok(if arguments.flag("dry_run")? { selection.dry_run() } else { selection })

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use dwell_client::{
-    Death, Delivery, Error, History, HistoryEvent, Message, Mutation, MutationOutcome, MutationProgress, Published,
-    StoredMessage,
+    Calendar, CalendarPreview, Death, Delivery, Error, Firing, History, HistoryEvent, Message, Mutation,
+    MutationOutcome, MutationProgress, Opening, Published, Queue, Schedule, StoredMessage,
 };
 use serde_json::{Value, json};
 
@@ -31,8 +31,48 @@ pub fn error_name(error: &anyhow::Error) -> &'static str {
 }
 
 /// Strips the prefix `kind` from a protobuf enum value's name and converts the rest to lowercase.
-pub fn word(name: &str, kind: &str) -> String {
+fn word(name: &str, kind: &str) -> String {
     name.strip_prefix(kind).unwrap_or(name).to_lowercase()
+}
+
+/// Encodes the name and the counts of a queue.
+pub fn queue(queue: &Queue) -> Value {
+    let counts = queue.counts.unwrap_or_default();
+    json!({
+        "name": queue.name,
+        "scheduled": counts.scheduled,
+        "ready": counts.ready,
+        "leased": counts.leased,
+        "failed": counts.failed,
+    })
+}
+
+/// Encodes a schedule, without its history.
+pub fn schedule(schedule: &Schedule) -> Value {
+    json!({ "name": schedule.name, "version": schedule.version, "paused": schedule.paused })
+}
+
+/// Encodes one run of a schedule.
+pub fn firing(firing: &Firing) -> Value {
+    json!({ "outcome": word(firing.outcome().as_str_name(), "FIRING_OUTCOME_") })
+}
+
+/// Encodes a calendar, without the objects that use it.
+pub fn calendar(calendar: &Calendar) -> Value {
+    let time_zone = calendar.definition.as_ref().map(|definition| &definition.time_zone);
+    json!({ "name": calendar.name, "version": calendar.version, "time_zone": time_zone, "open": calendar.open })
+}
+
+/// Encodes the next openings of a calendar, and the due time of a delay.
+pub fn calendar_preview(preview: &CalendarPreview) -> Value {
+    let opening = |opening: &Opening| {
+        let start = opening.start.as_ref().map(|time| time.at_ms);
+        let end = opening.end.as_ref().map(|time| time.at_ms);
+        json!({ "start": start, "end": end })
+    };
+    let openings: Vec<Value> = preview.openings.iter().map(opening).collect();
+    let due_at = preview.due.as_ref().map(|time| time.at_ms);
+    json!({ "open": preview.open, "openings": openings, "due_at": due_at })
 }
 
 /// Encodes the result of a publish.

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::arguments::Arguments;
 use crate::variable::Variable;
-use crate::{client, message, queue};
+use crate::{calendar, client, message, queue, search};
 
 /// The state shared by the operations of one scenario.
 #[derive(Default)]
@@ -68,6 +68,9 @@ impl Runner {
                 let acks: anyhow::Result<Vec<_>> = acks.iter().map(|ack| self.message(ack)).collect();
                 client::transact(&self.client(&of)?, acks?, arguments).await
             }
+            ("client", "search") => search::search(&self.client(&of)?, None, arguments).await,
+            ("client", objects) => client::list(&self.client(&of)?, objects, arguments).await,
+            ("calendar", method) => calendar::calendar(&self.client(&of)?, method, arguments).await,
             (kind, method) => client::other(&self.client(&of)?, kind, method, arguments).await,
         }
     }

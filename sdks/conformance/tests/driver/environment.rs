@@ -212,7 +212,8 @@ impl Environment {
         status.unwrap()
     }
 
-    /// Deletes everything that a scenario created and resets cluster time.
+    /// Deletes what a scenario created and resets cluster time. Calendars stay, because a partitioned namespace cannot
+    /// delete them.
     pub async fn clear(&mut self) {
         let client = &self.client;
         for schedule in client.list_schedules("").await.unwrap() {

@@ -5,10 +5,13 @@ mod proxy;
 mod program;
 mod scenario;
 mod environment;
+mod capabilities;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Instant;
 
+use self::capabilities::files_skipped_in_rust;
 use self::environment::{Environment, PARTITIONS_VARIABLE};
 use self::program::Program;
 use self::scenario::scenarios;
@@ -19,13 +22,12 @@ const PROGRAM_VARIABLE: &str = "DWELL_CONFORMANCE_PROGRAM";
 /// The environment variable that selects which scenarios run. Its value must be a substring of the scenario's name or
 /// file name.
 const ONLY_VARIABLE: &str = "DWELL_CONFORMANCE_ONLY";
-/// The operations for which the Rust client has no helper. Its runner skips the scenarios that use them.
-const UNSUPPORTED_IN_RUST: [&str; 3] = ["message.reply", "queue.call", "worker.run"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_passes_all_scenarios() {
     let mut scenarios = scenarios();
-    let excluded: BTreeMap<String, Vec<String>> = serde_json::from_str(include_str!("../../partitions.json")).unwrap();
+    let excluded = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("partitions.json")).unwrap();
+    let excluded: BTreeMap<String, Vec<String>> = serde_json::from_str(&excluded).unwrap();
     for name in excluded.values().flatten() {
         let index = scenarios.iter().position(|(_, scenario)| scenario.name == *name);
         let index = index.unwrap_or_else(|| panic!("partitions.json names an unknown scenario: {name}"));
@@ -35,7 +37,8 @@ async fn the_client_passes_all_scenarios() {
     }
 
     let command = std::env::var(PROGRAM_VARIABLE).unwrap_or_else(|_| {
-        scenarios.retain(|(_, scenario)| !UNSUPPORTED_IN_RUST.iter().any(|operation| scenario.uses(operation)));
+        let skipped = files_skipped_in_rust();
+        scenarios.retain(|(file, _)| !skipped.contains(file));
         format!("'{}'", env!("CARGO_BIN_EXE_conformance-runner"))
     });
     let only = std::env::var(ONLY_VARIABLE).unwrap_or_default();

@@ -76,11 +76,6 @@ pub fn scenarios() -> Vec<(String, Scenario)> {
 }
 
 impl Scenario {
-    /// Returns whether a step runs `operation`.
-    pub fn uses(&self, operation: &str) -> bool {
-        self.steps.iter().any(|step| step.get("do").is_some_and(|name| name == operation))
-    }
-
     /// Runs the scenario on a runner that is new or has been reset.
     ///
     /// # Errors
