@@ -49,7 +49,7 @@ UNAVAILABLE = $(if $(shell [ -w /dev/loop-control ] && echo yes),none(),test(slo
 test-cluster: setup setup-bullmq setup-deployment setup-faults setup-nextest setup-orms setup-postgres setup-proxy setup-s3 setup-stores ## run the other Rust tests: cluster, clock and disk faults, the simulation, tools
 	$(CARGO) nextest run $(EVERYTHING) --run-ignored all --filterset '($(SELECTED)) - ($(UNAVAILABLE))' $(ARGS)
 
-CLIENT_TOOLS = sdks sdk-go sdk-typescript console chromium http-test java chart alerts
+CLIENT_TOOLS = sdks sdk-go sdk-typescript postgres console chromium http-test java chart alerts
 # The longest come first.
 CLIENT_SUITES = sdks console http amqp java deploy
 # To `filter`, % matches every suite.

@@ -12,14 +12,14 @@ test: $(SDKS) ## lint and test the clients, and run the conformance scenarios: S
 # The root Makefile lints and tests the Rust client.
 rust: server
 
-python: server setup-sdks
+python: server setup-sdks setup-postgres
 	python/check $(TOOLS_DIR)/sdks/bin
 	celery/check $(TOOLS_DIR)/sdks/bin
 
-go: server setup-sdk-go
+go: server setup-sdk-go setup-postgres
 	go/check
 
-typescript: server setup-sdk-typescript
+typescript: server setup-sdk-typescript setup-postgres
 	typescript/check
 
 conformance-rust:
