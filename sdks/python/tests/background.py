@@ -10,7 +10,7 @@ from queue import SimpleQueue
 import dwell
 from dwell.aio.runner import work
 from dwell.blocking.loop import LOOP
-from dwell.blocking.worker import _in_threads
+from dwell.blocking.worker import in_threads
 
 
 class Handlers:
@@ -35,7 +35,7 @@ class Handlers:
 def working(client: dwell.Client, queue: dwell.Queue, *, concurrency: int = 1) -> Iterator[Handlers]:
     handlers, stop = Handlers(), asyncio.Event()
     with ThreadPoolExecutor(concurrency) as threads:
-        worker = _in_threads(dwell.worker(queue, concurrency=concurrency, prefetch=20)(handlers), threads)
+        worker = in_threads(dwell.worker(queue, concurrency=concurrency, prefetch=20)(handlers), threads)
         running = asyncio.run_coroutine_threadsafe(work(client._inner, (worker,), stop), LOOP.loop())
         try:
             yield handlers

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import grpc
 import pytest
@@ -29,6 +30,23 @@ def test_duration_error_names_parameter(
     with pytest.raises(dwell.InvalidArgument) as error:
         call(queue)
     assert str(error.value) == expected
+
+
+@pytest.mark.parametrize("option", ["dely", "exchange", "mandatory"])
+def test_unknown_option_is_named(queue: dwell.Queue, option: str) -> None:
+    options: dict[str, Any] = {option: 1}
+    with pytest.raises(TypeError, match=f"^unknown message option '{option}'; expected one of .*delay"):
+        queue.publish(b"", **options)
+    with pytest.raises(TypeError, match=f"^unknown condition '{option}'"):
+        queue.search(**options)
+
+
+def test_message_id_can_be_positional(queue: dwell.Queue) -> None:
+    queue.publish("later", id="a", delay="1h")
+    assert queue.reschedule("a", delay="2h")
+    assert [message.text() for message in queue.get("a")] == ["later"]
+    assert queue.retry("b").outcome == "unknown"
+    assert queue.recall("a")
 
 
 def test_durations_at_the_limit_are_accepted(queue: dwell.Queue) -> None:

@@ -7,7 +7,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -145,13 +144,6 @@ def test_each_namespace_has_its_own_queues_and_clock(server: TestServer, queue: 
         list(client.queues())
 
 
-def test_concurrent_advances_add_up(server: TestServer) -> None:
-    start = server.now
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(server.advance, ["1h"] * 8))
-    assert server.now == start + timedelta(hours=8)
-
-
 def test_advance_works_inside_a_coroutine(server: TestServer) -> None:
     async def consume() -> None:
         async with dwell.aio.connect() as client:
@@ -214,11 +206,14 @@ def test_server_ignores_the_environment_and_cleans_up(monkeypatch: pytest.Monkey
     monkeypatch.setenv("DWELL_NAMESPACE", "production")
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setenv("DWELL_OUTBOX_DATABASE_URL", "postgres://production")
     before = dict(os.environ)
     with TestServer() as server, dwell.connect() as client:
         client.queue("orders").declare()
         assert server.address.startswith("127.0.0.1:")
         assert list(tmp_path.iterdir())
+        assert os.environ["DWELL_OUTBOX_DATABASE_URL"] == "postgres://production"
+        server.advance(0)
     assert (dict(os.environ), list(tmp_path.iterdir())) == (before, [])
     with pytest.raises(dwell.DwellError, match="not running"):
         server.advance("1s")

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from typing import Any
 
@@ -86,6 +87,17 @@ def test_signal_delivered_to_another_thread_is_handled(queue: dwell.Queue, clien
         run_until(worker, client, started)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def test_worker_runs_in_another_thread_until_stopped(queue: dwell.Queue, client: dwell.Client) -> None:
+    queue.publish(b"")
+    stop = threading.Event()
+    worker = dwell.worker(queue)(lambda message: stop.set())
+
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(dwell.run, worker, client=client, stop=stop).result()
+
+    assert queue.describe().totals.acknowledged == 1
 
 
 def test_worker_fails_on_missing_queue(client: dwell.Client) -> None:

@@ -13,8 +13,10 @@ from dwell.blocking.client import Client, connect
 from dwell.blocking.consumer import Consumer
 from dwell.blocking.exchange import Exchange
 from dwell.blocking.message import Message
+from dwell.blocking.outbox import Outbox, OutboxExchange, OutboxQueue
 from dwell.blocking.policy import Policy
 from dwell.blocking.queue import Queue
+from dwell.blocking.router import Router
 from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
@@ -39,9 +41,11 @@ from dwell.errors import (
     ServerError,
     Unauthenticated,
     Unavailable,
+    UnknownKind,
     Unroutable,
 )
 from dwell.history import History, HistoryEvent, JobHistory, JobStage, LastFailure
+from dwell.jobs import job
 from dwell.outcomes import ConflictResult, MessageOutcome, Mutation, Progress, Published
 from dwell.outgoing import MessageOptions
 from dwell.policies import PolicyInfo
@@ -105,6 +109,9 @@ __all__ = [
     "NoReply",
     "NotFound",
     "Opening",
+    "Outbox",
+    "OutboxExchange",
+    "OutboxQueue",
     "OutcomeUnknown",
     "PermissionDenied",
     "Policy",
@@ -121,6 +128,7 @@ __all__ = [
     "Reject",
     "ResourceExhausted",
     "Retry",
+    "Router",
     "Schedule",
     "ScheduleInfo",
     "SchedulePreview",
@@ -133,6 +141,7 @@ __all__ = [
     "Transaction",
     "Unauthenticated",
     "Unavailable",
+    "UnknownKind",
     "Unroutable",
     "User",
     "UserInfo",
@@ -145,6 +154,7 @@ __all__ = [
     "every",
     "exponential",
     "fixed",
+    "job",
     "linear",
     "run",
     "worker",

@@ -82,5 +82,9 @@ class NoReply(DwellError, TimeoutError):
     """No reply to `Queue.call` arrived before the timeout."""
 
 
+class UnknownKind(DwellError):
+    """A `Router` has no handler for the job's kind. The job is retried, because a newer worker may know the kind."""
+
+
 class ServerError(DwellError):
     """A server error that has no more specific type."""

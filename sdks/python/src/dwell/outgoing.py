@@ -1,18 +1,17 @@
 """Options and encoding for outgoing messages."""
 
-import json
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
-from typing import Any, Literal, Protocol, TypedDict
+from typing import Literal, Protocol, TypedDict
 
+from dwell.bodies import Body, encode
 from dwell.calendar_timing import CalendarTiming
 from dwell.enums import number
 from dwell.errors import InvalidArgument
+from dwell.jobs import kind_of
+from dwell.received import KIND_HEADER
 from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import message_pb2, messages_pb2
-
-type Body = Any
-"""A message body. `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON."""
 
 type ConflictAction = Literal["keep", "replace", "replace_body", "replace_due_time"]
 """The values of `MessageOptions.on_conflict`."""
@@ -34,6 +33,8 @@ class BaseMessageOptions(TypedDict, total=False):
 
     id: str
     """An application-defined ID for recall, replacement and history. It need not be unique. At most 255 bytes."""
+    kind: str
+    """The kind of job, by which a `Router` selects the handler. It sets the header `kind`. A `job` type sets its own."""
     on_conflict: ConflictAction
     """The action to take, atomically, if a message with the same `id` is scheduled, ready or awaiting a retry.
 
@@ -92,15 +93,6 @@ class MessageOptions(BaseMessageOptions, total=False):
     """
 
 
-def encode(body: Body) -> tuple[bytes, str]:
-    """Returns the encoded body and its MIME type. Raises `TypeError` if the body cannot be serialized."""
-    if isinstance(body, (bytes, bytearray, memoryview)):
-        return bytes(body), ""
-    if isinstance(body, str):
-        return body.encode(), "text/plain; charset=utf-8"
-    return json.dumps(body, separators=(",", ":")).encode(), "application/json"
-
-
 def chunks(bodies: Iterable[Body]) -> Iterator[list[Body]]:
     """Splits `bodies` into batches. To bound memory use, batches are limited in both message count and total size.
 
@@ -128,9 +120,10 @@ def outgoing(
     exchange: str,
     routing_key: str,
     body: Body,
+    /,
     *,
-    mandatory: bool = False,
     id: str = "",
+    kind: str = "",
     on_conflict: ConflictAction | None = None,
     max_wait: Duration | None = None,
     delay: Duration | None = None,
@@ -146,9 +139,13 @@ def outgoing(
     content_type: str = "",
     correlation_id: str = "",
     reply_to: str = "",
+    **unknown: object,
 ) -> messages_pb2.PublishMessage:
     """Builds a protobuf message for `exchange`, or for the queue named `routing_key` if `exchange` is empty."""
-    content, kind = encode(body)
+    if unknown:
+        raise unknown_keyword("message option", unknown, MessageOptions.__annotations__)
+
+    content, inferred_type = encode(body)
     if delay is not None and due_at is not None:
         raise InvalidArgument("`delay` and `due_at` cannot be used together")
     # Protobuf assignments and copies are slow, so build the message in place and skip fields that were not given.
@@ -157,8 +154,8 @@ def outgoing(
     message.body = content
     if exchange:
         made.exchange = exchange
-    if mandatory or unique:
-        made.mandatory, made.unique = mandatory, unique
+    if unique:
+        made.unique = unique
     if group != "":
         made.group = require_text("group", group)
     if dedupe_id != "":
@@ -169,12 +166,14 @@ def outgoing(
         message.correlation_id = require_text("correlation_id", correlation_id)
     if reply_to != "":
         message.reply_to = require_text("reply_to", reply_to)
-    if content_type or kind:
-        message.content_type = content_type or kind
+    if content_type or inferred_type:
+        message.content_type = content_type or inferred_type
     if priority:
         message.priority = require_integer("priority", priority)
     if headers := checked(headers):
         message.headers.update(headers)
+    if kind := _kind(body, kind):
+        message.headers[KIND_HEADER] = kind
     if delay is not None:
         made.timing.delay_ms = milliseconds(delay, "delay")
     if due_at is not None:
@@ -192,6 +191,14 @@ def outgoing(
             raise InvalidArgument("`max_wait` requires `on_conflict`")
         made.on_conflict.max_wait_ms = milliseconds(max_wait, "max_wait", positive=True)
     return made
+
+
+def _kind(body: Body, option: str) -> str:
+    declared = kind_of(type(body))
+    if declared and option and option != declared:
+        raise InvalidArgument(f"`kind` must be omitted, because the job has the kind {declared!r} (got {option!r})")
+
+    return declared or require_text("kind", option)
 
 
 def calendar_timing(calendar: str | CalendarTiming) -> message_pb2.CalendarTiming:
@@ -212,6 +219,11 @@ def checked(headers: Mapping[str, str] | None) -> Mapping[str, str] | None:
             raise InvalidArgument(f"`headers` keys must be strings (got {key!r})")
         require_text(f"headers[{key!r}]", value)
     return headers
+
+
+def unknown_keyword(noun: str, unknown: Iterable[str], known: Iterable[str]) -> TypeError:
+    """Returns the error for unknown keyword arguments. Python's own error would name an internal function."""
+    return TypeError(f"unknown {noun} {min(unknown)!r}; expected one of {', '.join(known)}")
 
 
 def require_text(name: str, value: object) -> str:

@@ -1,15 +1,17 @@
 """Read-only message types shared by the blocking and asyncio clients."""
 
-import json
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, overload
 
+from dwell.bodies import decode
 from dwell.enums import word
 from dwell.errors import FailedPrecondition
 from dwell.options import DEFAULT_NAMESPACE
 from dwell.times import from_epoch_milliseconds, optional_time
 from dwell.v1 import inventory_pb2, message_pb2
+
+KIND_HEADER = "kind"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +63,24 @@ class Content:
         """Decodes the body as UTF-8. Raises `UnicodeDecodeError` if it is invalid."""
         return self.body.decode()
 
-    def json(self) -> Any:
-        """Parses the body as JSON. Raises `json.JSONDecodeError` if it is invalid."""
-        return json.loads(self.body)
+    @overload
+    def json(self) -> Any: ...
+
+    @overload
+    def json[Value](self, as_type: type[Value]) -> Value: ...
+
+    def json(self, as_type: Any = Any) -> Any:
+        """Parses the body as JSON, into a value of `as_type` if given, such as a dataclass or `list[datetime]`.
+
+        Fields that a dataclass does not declare are ignored. Raises `ValueError` if the JSON is invalid or does not match
+        the type.
+        """
+        return decode(self.body, as_type)
+
+    @property
+    def kind(self) -> str:
+        """The kind of job, from the header `kind`, or empty if unset."""
+        return self._content.headers.get(KIND_HEADER, "")
 
     @property
     def headers(self) -> dict[str, str]:

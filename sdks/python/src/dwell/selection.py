@@ -8,7 +8,7 @@ from dwell.calendar_timing import CalendarTiming
 from dwell.enums import number
 from dwell.errors import InvalidArgument
 from dwell.outcomes import Published
-from dwell.outgoing import calendar_timing, checked, require_text
+from dwell.outgoing import calendar_timing, checked, require_text, unknown_keyword
 from dwell.received import Handle, Received, StoredMessage
 from dwell.times import Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, message_pb2
@@ -16,8 +16,8 @@ from dwell.v1 import inventory_pb2, message_pb2
 type State = Literal["scheduled", "ready", "leased", "retained", "failed"]
 """The state of a message: not yet due, waiting for a consumer, held by a consumer, unroutable, or failed for good."""
 
-type MessageRef = Handle | Published | StoredMessage | Received
-"""Any object that identifies a stored message."""
+type MessageRef = str | Handle | Published | StoredMessage | Received
+"""A message ID, or any object that identifies one stored message."""
 
 
 class Filter(TypedDict, total=False):
@@ -60,8 +60,12 @@ def message_filter(
     priority_max: int | None = None,
     error_group: str | None = None,
     retrying: bool = False,
+    **unknown: object,
 ) -> inventory_pb2.Filter:
     """Builds a protobuf filter."""
+    if unknown:
+        raise unknown_keyword("condition", unknown, Filter.__annotations__)
+
     return inventory_pb2.Filter(
         states=[] if state is None else [number(message_pb2.MessageState, state, "state")],  # type: ignore[list-item]
         message_id=id,
@@ -93,13 +97,13 @@ def target(
     Raises `InvalidArgument` unless exactly one of `message` and `id` is given. Also raises it if the message belongs
     to another queue or namespace.
     """
-    if isinstance(message, str):
-        raise InvalidArgument(f"a message ID must be passed as a keyword argument: id={message!r}")
     if (message is None) == (id is None):
-        raise InvalidArgument("specify either `message` (such as the result of `publish`) or `id`, but not both")
-    if message is None:
-        require_text("id", id)
-        return inventory_pb2.Target(queue=queue, message_id=id, revoke=revoke)
+        raise InvalidArgument(
+            "specify either `message` (an ID, or an object such as the result of `publish`) or `id`, but not both"
+        )
+    if message is None or isinstance(message, str):
+        message_id = require_text("id", id if message is None else message)
+        return inventory_pb2.Target(queue=queue, message_id=message_id, revoke=revoke)
     handles = message.handles if isinstance(message, Published) else (message,)
     located = [one if isinstance(one, Handle) else one.handle for one in handles]
     for handle in located:

@@ -11,7 +11,7 @@ from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 
 from dwell.enums import number, word
 from dwell.errors import InvalidArgument
-from dwell.outgoing import Named, name_of
+from dwell.outgoing import Named, name_of, unknown_keyword
 from dwell.rate_limits import RateLimit, parse_rate_limit
 from dwell.times import Duration, epoch_milliseconds, from_epoch_milliseconds, milliseconds, optional_time
 from dwell.v1 import queue_health_pb2, queues_pb2
@@ -149,7 +149,7 @@ def queue_settings(settings: QueueSettings) -> tuple[queues_pb2.QueueSettings, l
     """
     known = QueueSettings.__annotations__
     if unknown := settings.keys() - known:
-        raise TypeError(f"unknown queue setting {min(unknown)!r}; expected one of {', '.join(known)}")
+        raise unknown_keyword("queue setting", unknown, known)
     fields = {FIELDS[name].name: setting_to_proto(name, value, name) for name, value in settings.items()}
     return queues_pb2.QueueSettings(**fields), list(fields)
 

@@ -5,8 +5,10 @@ from dwell.aio.client import Client, connect
 from dwell.aio.consumer import Consumer
 from dwell.aio.exchange import Exchange
 from dwell.aio.message import Message
+from dwell.aio.outbox import Outbox, OutboxExchange, OutboxQueue
 from dwell.aio.policy import Policy
 from dwell.aio.queue import Queue
+from dwell.aio.router import Router
 from dwell.aio.runner import run
 from dwell.aio.schedule import Schedule
 from dwell.aio.transaction import Transaction
@@ -19,8 +21,12 @@ __all__ = [
     "Consumer",
     "Exchange",
     "Message",
+    "Outbox",
+    "OutboxExchange",
+    "OutboxQueue",
     "Policy",
     "Queue",
+    "Router",
     "Schedule",
     "Transaction",
     "User",

@@ -3,10 +3,11 @@
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self, Unpack
 
+from dwell.bodies import Body
 from dwell.enums import number
 from dwell.exchanges import ExchangeKind, HashProperty
 from dwell.outcomes import Published, published
-from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
+from dwell.outgoing import MessageOptions, Named, name_of, outgoing
 from dwell.settings import log_warnings
 from dwell.v1 import exchanges_pb2, methods
 from dwell.wire.cluster import Idempotency

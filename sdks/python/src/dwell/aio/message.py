@@ -5,10 +5,11 @@ import logging
 from types import TracebackType
 from typing import Protocol, Self, Unpack
 
+from dwell.bodies import Body
 from dwell.dispositions import Disposition, Reject, Retry, Snooze
 from dwell.errors import InvalidArgument, NotFound, OutcomeUnknown
 from dwell.outcomes import published
-from dwell.outgoing import Body, MessageOptions, outgoing
+from dwell.outgoing import MessageOptions, outgoing
 from dwell.received import Received
 from dwell.times import Duration, retry_delay, seconds
 from dwell.v1 import message_pb2

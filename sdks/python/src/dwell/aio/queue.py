@@ -9,11 +9,12 @@ from typing import Any, Self, Unpack
 from dwell.aio.consumer import Consumer
 from dwell.aio.inventory import Inventory
 from dwell.aio.message import Message
+from dwell.bodies import Body
 from dwell.calendar_timing import CalendarTiming
 from dwell.errors import DwellError, OutcomeUnknown
 from dwell.history import History, JobHistory, history_from_proto, job_history_from_proto
 from dwell.outcomes import Mutation, Progress, Published, mutation, published
-from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing, require_integer
+from dwell.outgoing import MessageOptions, Named, chunks, name_of, outgoing, require_integer
 from dwell.received import Received, StoredMessage
 from dwell.selection import Filter, MessageRef, message_filter, new_time, target
 from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
@@ -120,9 +121,9 @@ class Queue(Inventory):
     async def publish(self, body: Body, **options: Unpack[MessageOptions]) -> Published:
         """Publishes a message and waits until a majority of nodes have it on disk.
 
-        `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON. See `MessageOptions` for options such as
-        `delay`, `due_at`, `ttl`, `priority` and `on_conflict`. Concurrent publishes are batched, and automatic retries
-        never create duplicates.
+        `bytes` are sent unchanged, `str` as UTF-8, and anything else, such as a dataclass, as JSON. See `MessageOptions`
+        for options such as `delay`, `due_at`, `ttl`, `priority` and `on_conflict`. Concurrent publishes are batched, and
+        automatic retries never create duplicates.
 
         Raises `QueueFull` if the queue is full, `NotFound` if it does not exist, and `InvalidArgument` if the message
         is invalid.
@@ -211,7 +212,7 @@ class Queue(Inventory):
         revoke: bool = False,
         forget_history: bool = False,
     ) -> Mutation:
-        """Recalls (cancels) a message, or all messages with the given `id`.
+        """Recalls (cancels) a message, or all messages with an ID, as in `recall("order-7")` or `recall(id="order-7")`.
 
         The result is truthy only if no handler ever received the messages, and none will. The falsy outcomes
         "retry_cancelled", "failed" and "revoked" mean that a message was removed too late for that. With `revoke`,

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import inspect
 import logging
 import signal
 import threading
@@ -12,7 +11,7 @@ from types import FrameType
 from dwell.aio.client import Client, connect
 from dwell.aio.consumer import Consumer
 from dwell.aio.message import Message, log_name
-from dwell.aio.worker import Handler, HandlerNotRun, Worker, check_result, check_workers
+from dwell.aio.worker import Handler, HandlerNotRun, Worker, check_workers, complete
 from dwell.dispositions import Disposition
 from dwell.tracing import continue_trace
 from dwell.wire.subscription import ConsumerOptions
@@ -29,8 +28,8 @@ async def run(*workers: Worker[Handler], client: Client | None = None, signals: 
     On shutdown, waits for running handlers and requeues the remaining messages without counting a delivery attempt. A
     second signal or cancellation stops the workers immediately.
 
-    Without `client`, connects using the `DWELL_*` environment variables. Must be called from the main thread unless
-    `signals=False`, which leaves signal handling to the host application, such as a web server.
+    Without `client`, connects using the `DWELL_*` environment variables. Signals are left to the host application,
+    such as a web server, with `signals=False` and in any thread but the main one.
 
     Workers keep reconnecting during an outage of any length. A permanent error, such as `NotFound`, is logged, stops
     all workers and is raised. This includes a `TypeError` for a handler whose body cannot run, such as a generator.
@@ -51,7 +50,14 @@ async def run(*workers: Worker[Handler], client: Client | None = None, signals: 
 
 @contextlib.contextmanager
 def shutdown_signals(stop: asyncio.Event, loop: asyncio.AbstractEventLoop) -> Iterator[None]:
-    """Installs handlers so that the first SIGTERM or SIGINT sets `stop` and the second terminates the process."""
+    """Installs handlers so that the first SIGTERM or SIGINT sets `stop` and the second terminates the process.
+
+    Does nothing outside the main thread, where Python cannot install signal handlers.
+    """
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+
     signals = (signal.SIGTERM, signal.SIGINT)
     ended = threading.Event()
 
@@ -77,7 +83,7 @@ def shutdown_signals(stop: asyncio.Event, loop: asyncio.AbstractEventLoop) -> It
 
 async def work(client: Client, workers: tuple[Worker[Handler], ...], stop: asyncio.Event) -> None:
     """Runs workers until `stop` is set or one of them fails, then shuts them all down gracefully."""
-    tasks = {asyncio.create_task(_work(client, worker, stop)) for worker in workers}
+    tasks = {asyncio.create_task(run_worker(client, worker, stop)) for worker in workers}
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -100,7 +106,8 @@ async def _drain(tasks: set[asyncio.Task[None]]) -> None:
             raise
 
 
-async def _work(client: Client, worker: Worker[Handler], stop: asyncio.Event) -> None:
+async def run_worker(client: Client, worker: Worker[Handler], stop: asyncio.Event) -> None:
+    """Runs one worker until `stop` is set, and then waits for its handlers. Cancellation cancels the handlers."""
     free = asyncio.Semaphore(worker.concurrency)
     running: set[asyncio.Task[None]] = set()
     errors: list[BaseException] = []
@@ -185,11 +192,7 @@ async def _handle(handler: Handler, message: Message, stop: asyncio.Event) -> No
 
 async def _call(handler: Handler, message: Message, stop: asyncio.Event) -> None:
     try:
-        result: object = handler(message)
-        # An async decorator may return the coroutine of the function that it wraps without awaiting it.
-        while inspect.isawaitable(result):
-            result = await result
-        check_result(result)
+        await complete(handler(message))
     except (asyncio.CancelledError, SystemExit) as error:
         if stop.is_set() and isinstance(error, asyncio.CancelledError):
             raise

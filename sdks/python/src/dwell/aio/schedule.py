@@ -3,7 +3,8 @@
 from datetime import datetime
 from typing import Self, Unpack
 
-from dwell.outgoing import BaseMessageOptions, Body, Named, name_of, outgoing, require_integer
+from dwell.bodies import Body
+from dwell.outgoing import BaseMessageOptions, Named, name_of, outgoing, require_integer
 from dwell.schedules import (
     Firing,
     Misfire,

@@ -6,9 +6,10 @@ from types import TracebackType
 from typing import Literal, Self, Unpack
 
 from dwell.aio.message import Message
+from dwell.bodies import Body
 from dwell.errors import FailedPrecondition
 from dwell.outcomes import Published, published
-from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
+from dwell.outgoing import MessageOptions, Named, name_of, outgoing
 from dwell.selection import require_namespace
 from dwell.tracing import trace
 from dwell.v1 import message_pb2, messages_pb2
@@ -49,7 +50,8 @@ class Transaction:
         `to` is the queue, or the routing key if `exchange` is set. The limit is 1000 messages per transaction.
         """
         self._require_open()
-        message = outgoing(name_of(exchange), name_of(to), body, mandatory=True, **options)
+        message = outgoing(name_of(exchange), name_of(to), body, **options)
+        message.mandatory = True
         trace(message.message.headers)
         self._messages.append(message)
 

@@ -1,13 +1,16 @@
 """The `worker` decorator for asyncio message handlers."""
 
+import functools
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any
 
 from dwell.aio.message import Message
 from dwell.errors import InvalidArgument
 from dwell.outgoing import Named, name_of, require_text
 
 Handler = Callable[[Message], Awaitable[object]]
+Middleware = Callable[[Message, Callable[[], Awaitable[None]]], Awaitable[object]]
 
 
 class Worker[HandlerType: Callable[..., object]]:
@@ -21,6 +24,8 @@ class Worker[HandlerType: Callable[..., object]]:
         concurrency: int,
         always_prefetch: bool = False,
         name: str = "",
+        *,
+        is_async: bool,
     ) -> None:
         if concurrency < 1 or prefetch < concurrency:
             raise InvalidArgument(
@@ -33,10 +38,11 @@ class Worker[HandlerType: Callable[..., object]]:
         self.concurrency = concurrency
         self.always_prefetch = always_prefetch
         self.name = require_text("name", name)
+        self.is_async = is_async
         self.__doc__ = handler.__doc__
 
     def __call__(self, message: object) -> object:
-        """Calls the handler directly, without acknowledging or retrying the message. Useful in tests."""
+        """Calls the middleware and the handler directly, without acknowledging or retrying the message. Useful in tests."""
         return self.handler(message)
 
 
@@ -47,6 +53,7 @@ def worker(
     prefetch: int | None = None,
     always_prefetch: bool = False,
     name: str = "",
+    middleware: Sequence[Middleware] = (),
 ) -> Callable[[Handler], Worker[Handler]]:
     """Turns a coroutine function into a worker that handles up to `concurrency` messages at a time.
 
@@ -60,10 +67,42 @@ def worker(
     The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
     a delivery attempt. Unless `always_prefetch` is set, the worker does not prefetch from a queue that has a
     `work_timeout`, a rate limit or a concurrency limit; see `Queue.consume`.
+
+    Each `middleware` wraps every attempt, and the first is outermost. It is called as `await middleware(message, call_next)`,
+    where `await call_next()` runs the remaining middleware and the handler, and raises what they raise. The message is
+    settled by the outcome of the outermost middleware.
     """
     return lambda handler: Worker(
-        handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch, name
+        functools.reduce(_wrap, reversed(middleware), handler),
+        name_of(queue),
+        prefetch or 2 * concurrency,
+        concurrency,
+        always_prefetch,
+        name,
+        is_async=True,
     )
+
+
+def _wrap(handler: Handler, middleware: Middleware) -> Handler:
+    @functools.wraps(handler)
+    async def wrapped(message: Message) -> None:
+        calls: list[Coroutine[Any, Any, None]] = []
+
+        async def run_handler() -> None:
+            await complete(handler(message))
+
+        def call_next() -> Awaitable[None]:
+            calls.append(run_handler())
+            return calls[-1]
+
+        await complete(middleware(message, call_next))
+
+        for call in calls:
+            if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
+                call.close()
+                raise HandlerNotRun(f"{middleware!r} did not await the next handler; use `await call_next()`")
+
+    return wrapped
 
 
 def check_workers(workers: tuple[object, ...]) -> None:
@@ -77,6 +116,14 @@ def check_workers(workers: tuple[object, ...]) -> None:
 
 class HandlerNotRun(TypeError):
     """Calling the handler did not run its body. Every message would fail in the same way, so the worker stops."""
+
+
+async def complete(result: object) -> None:
+    """Awaits what an asynchronous handler returned. Raises `HandlerNotRun` if that does not run the handler's body."""
+    # An async decorator may return the coroutine of the function that it wraps without awaiting it.
+    while inspect.isawaitable(result):
+        result = await result
+    check_result(result)
 
 
 def check_result(result: object) -> None:

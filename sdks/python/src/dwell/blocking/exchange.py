@@ -5,8 +5,9 @@ from typing import Unpack
 from dwell import aio
 from dwell.blocking.direct_publish import publish
 from dwell.blocking.loop import blocking, blocking_chain, documented_as
+from dwell.bodies import Body
 from dwell.outcomes import Published, published
-from dwell.outgoing import Body, MessageOptions, outgoing
+from dwell.outgoing import MessageOptions, outgoing
 
 
 class Exchange:

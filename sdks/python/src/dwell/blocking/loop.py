@@ -20,7 +20,7 @@ delivered to another thread, or just before a wait, would not be handled until t
 """
 
 
-class _LoopThread:
+class LoopThread:
     """An event loop thread that starts on first use and runs until the process exits."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class _LoopThread:
         """Discards the state inherited from the parent process, so that the child starts its own event loop thread."""
         if self._loop:
             leak(*vars(self).values())
-        _LoopThread.__init__(self)
+        LoopThread.__init__(self)
 
     @property
     def is_current_thread(self) -> bool:
@@ -112,7 +112,7 @@ class _LoopThread:
         return self._loop
 
 
-LOOP = _LoopThread()
+LOOP = LoopThread()
 after_fork(LOOP.reset_after_fork)
 
 

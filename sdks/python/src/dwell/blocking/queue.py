@@ -9,8 +9,9 @@ from dwell.blocking.consumer import Consumer
 from dwell.blocking.direct_publish import publish
 from dwell.blocking.loop import LOOP, blocking, blocking_chain, blocking_iterator, documented_as
 from dwell.blocking.message import Message
+from dwell.bodies import Body
 from dwell.outcomes import Published, published
-from dwell.outgoing import Body, MessageOptions, chunks, outgoing
+from dwell.outgoing import MessageOptions, chunks, outgoing
 from dwell.times import Duration
 
 

@@ -1,10 +1,13 @@
 """Workers that run message handlers in a thread pool."""
 
 import asyncio
+import contextlib
 import contextvars
+import functools
 import inspect
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
 
 from dwell import aio
 from dwell.aio.runner import shutdown_signals, work
@@ -18,6 +21,10 @@ from dwell.outgoing import Named, name_of
 __all__ = ["Worker", "run", "worker"]
 
 Handler = Callable[[Message], object]
+Middleware = Callable[[Message, Callable[[], None]], object]
+
+_STOP_POLL_INTERVAL_S = 0.1
+"""The interval at which `run` checks its `stop` event, which an event loop cannot wait for."""
 
 
 def worker(
@@ -27,6 +34,7 @@ def worker(
     prefetch: int | None = None,
     always_prefetch: bool = False,
     name: str = "",
+    middleware: Sequence[Middleware] = (),
 ) -> Callable[[Handler], Worker[Handler]]:
     """Turns a function into a worker that handles a queue's messages in `concurrency` threads.
 
@@ -40,17 +48,40 @@ def worker(
     The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
     a delivery attempt. Unless `always_prefetch` is set, the worker does not prefetch from a queue that has a
     `work_timeout`, a rate limit or a concurrency limit; see `Queue.consume`.
+
+    Each `middleware` wraps every attempt, and the first is outermost. It is called as `middleware(message, call_next)`,
+    where `call_next()` runs the remaining middleware and the handler, and raises what they raise. The message is
+    settled by the outcome of the outermost middleware.
     """
     return lambda handler: Worker(
-        handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch, name
+        functools.reduce(_wrap, reversed(middleware), handler),
+        name_of(queue),
+        prefetch or 2 * concurrency,
+        concurrency,
+        always_prefetch,
+        name,
+        is_async=False,
     )
 
 
-def run(*workers: Worker[Handler], client: Client | None = None) -> None:
-    """Runs workers until SIGTERM or Ctrl-C. Must be called from the main thread.
+def _wrap(handler: Handler, middleware: Middleware) -> Handler:
+    @functools.wraps(handler)
+    def wrapped(message: Message) -> None:
+        check_result(middleware(message, lambda: check_result(handler(message))))
+
+    return wrapped
+
+
+def run(
+    *workers: Worker[Handler], client: Client | None = None, signals: bool = True, stop: threading.Event | None = None
+) -> None:
+    """Runs workers until SIGTERM or Ctrl-C, or until `stop` is set.
 
     On shutdown, waits for running handlers and requeues the remaining messages without counting a delivery attempt. A
     second signal terminates the process. Without `client`, connects using the `DWELL_*` environment variables.
+
+    Signals are left to the host application with `signals=False` and in any thread but the main one. To shut down
+    there, set `stop` and wait for this function to return.
 
     Workers keep reconnecting during an outage of any length. A permanent error, such as `NotFound`, is logged, stops
     all workers and is raised. This includes a `TypeError` for a handler whose body cannot run, such as a generator.
@@ -59,19 +90,29 @@ def run(*workers: Worker[Handler], client: Client | None = None) -> None:
     for worker in workers:
         if inspect.iscoroutinefunction(worker.handler):
             raise TypeError(f"{worker.handler!r} is a coroutine function; use `dwell.aio.worker` and `dwell.aio.run`")
-    if client is None:
-        with connect() as client:
-            return run(*workers, client=client)
-    stop = asyncio.Event()
-    with (
-        shutdown_signals(stop, LOOP.loop()),
-        ThreadPoolExecutor(sum(worker.concurrency for worker in workers), "dwell-worker") as threads,
-    ):
-        LOOP.run(work(client._inner, tuple(_in_threads(worker, threads) for worker in workers), stop))
-    return None
+
+    stopping = asyncio.Event()
+    with contextlib.ExitStack() as stack:
+        client = client or stack.enter_context(connect())
+        if signals:
+            stack.enter_context(shutdown_signals(stopping, LOOP.loop()))
+        if stop is not None:
+            forwarding = asyncio.run_coroutine_threadsafe(_forward(stop, stopping), LOOP.loop())
+            stack.callback(forwarding.cancel)
+
+        threads = stack.enter_context(ThreadPoolExecutor(sum(worker.concurrency for worker in workers), "dwell-worker"))
+        LOOP.run(work(client._inner, tuple(in_threads(worker, threads) for worker in workers), stopping))
 
 
-def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[AsyncHandler]:
+async def _forward(source: threading.Event, target: asyncio.Event) -> None:
+    while not source.is_set():  # noqa: ASYNC110
+        await asyncio.sleep(_STOP_POLL_INTERVAL_S)
+    target.set()
+
+
+def in_threads(worker: Worker[Handler], threads: Executor) -> Worker[AsyncHandler]:
+    """Returns an asynchronous worker that runs a blocking worker's handler in `threads`."""
+
     def call(message: Message) -> Exception | None:
         # The lease can be revoked during the handoff to this thread.
         if message.cancelled:
@@ -93,4 +134,6 @@ def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[
         if error is not None:
             raise error
 
-    return Worker(handle, worker.queue, worker.prefetch, worker.concurrency, worker.always_prefetch, worker.name)
+    return Worker(
+        handle, worker.queue, worker.prefetch, worker.concurrency, worker.always_prefetch, worker.name, is_async=True
+    )

@@ -1,27 +1,36 @@
 """A single node whose clock the test controls."""
 
+import asyncio
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
-from typing import Self
+from typing import Any, Self
 
 from google.protobuf.message import Message
 
+from dwell.aio.worker import Worker
 from dwell.blocking.client import Client, connect
-from dwell.blocking.loop import LOOP
+from dwell.blocking.loop import LOOP, LoopThread
 from dwell.errors import DwellError
+from dwell.forks import after_fork
+from dwell.options import Options
+from dwell.testing.advance import Advance
 from dwell.testing.process import environment, exported, run_server
-from dwell.times import Duration, epoch_milliseconds, from_epoch_milliseconds, milliseconds
+from dwell.times import Duration, epoch_milliseconds, from_epoch_milliseconds
 from dwell.v1.cluster_pb2 import GetClusterStatusRequest
-from dwell.v1.methods import ADVANCE_CLOCK, CREATE_NAMESPACE, DELETE_NAMESPACE, GET_CLUSTER_STATUS
+from dwell.v1.methods import CREATE_NAMESPACE, DELETE_NAMESPACE, GET_CLUSTER_STATUS
 from dwell.v1.namespaces_pb2 import CreateNamespaceRequest, DeleteNamespaceRequest
-from dwell.v1.time_pb2 import AdvanceClockRequest
 from dwell.wire.cluster import Idempotency
 from dwell.wire.method import Method
 
-_ADVANCE_TIMEOUT_S = 600
-"""The time allowed for an advance, which takes one log entry per due time."""
+_HANDLER_LOOP = LoopThread()
+"""The event loop for the asynchronous handlers of blocking tests.
+
+It outlives each advance, because handlers may keep connections that are bound to it. It is not the blocking clients'
+loop, so handlers can also use those.
+"""
+after_fork(_HANDLER_LOOP.reset_after_fork)
 
 
 class TestServer:
@@ -42,6 +51,8 @@ class TestServer:
         """One client per open namespace, with the current namespace last."""
         self.address = ""
         """The server's address, as `host:port`. Empty until the server has started."""
+        self.aio = AsyncTestServer(self)
+        """The API for asynchronous tests: `await server.aio.advance(...)`."""
 
     def __enter__(self) -> Self:
         with ExitStack() as held:
@@ -83,14 +94,34 @@ class TestServer:
         status = self._call(GET_CLUSTER_STATUS, GetClusterStatusRequest(), Idempotency.READ_ONLY)
         return from_epoch_milliseconds(status.clock.cluster_time_us // 1000)
 
-    def advance(self, by: Duration) -> None:
-        """Lets time pass, and returns once everything due has been released. Does not wait for workers.
+    def advance(
+        self,
+        by: Duration,
+        *,
+        workers: Iterable[Worker[Any]] = (),
+        outbox: str | None = None,
+        outbox_schema: str | None = None,
+        timeout: Duration = 60,
+    ) -> None:
+        """Lets time pass, and returns once everything that became due has happened.
 
-        Schedules fire at each due time on the way, and messages, leases and deduplication windows expire in order.
-        Raises `InvalidArgument` if `by` is negative or longer than 10 years.
+        The clock stops at every due time on the way, including the start and the end. At each stop, the outbox is
+        relayed, and the clock waits until the `workers` and all push queues have handled what is ready. A handler that
+        raises fails its attempt as usual, and is retried as the clock moves on. `by` counts from the start of the
+        call, so calls that overlap do not add up.
+
+        - `workers`: the application's workers, from `dwell.worker` or `dwell.aio.worker`. They run only during this
+          call. Asynchronous handlers run on a background event loop; an asynchronous test should use `aio.advance`.
+        - `outbox`: the URL of a PostgreSQL database in which `dwell outbox init --apply` has run. Rows that an earlier
+          test left there are relayed too, so truncate the table between tests.
+        - `outbox_schema`: the outbox's schema, if it is not `dwell`.
+        - `timeout`: the real time that one stop may take.
+
+        Raises `InvalidArgument` if `by` is negative. Raises `DwellError` if a worker's queue does not exist, an outbox
+        row fails or lacks its queue, or a stop exceeds `timeout`. An error that stops a worker is raised unchanged. After
+        an error, the clock stays at the stop that it had reached.
         """
-        request = AdvanceClockRequest(duration_ms=milliseconds(by, "by"))
-        self._call(ADVANCE_CLOCK, request, Idempotency.NOT_IDEMPOTENT, _ADVANCE_TIMEOUT_S)
+        Advance(self._client_options(), by, workers, outbox, outbox_schema, timeout).run(_HANDLER_LOOP.loop())
 
     @contextmanager
     def _connected(self) -> Iterator[None]:
@@ -101,10 +132,44 @@ class TestServer:
             finally:
                 self._clients.pop()
 
-    def _call[Request: Message, Response: Message](
-        self, method: Method[Request, Response], request: Request, idempotency: Idempotency, extra_timeout_s: float = 0
-    ) -> Response:
+    def _client(self) -> Client:
         if not self._clients:
             raise DwellError("the test server is not running; use it in a `with` block")
-        cluster = self._clients[-1]._inner.session.cluster
-        return LOOP.run(cluster.call(method, request, idempotency, extra_timeout_s=extra_timeout_s)).response
+        return self._clients[-1]
+
+    def _client_options(self) -> Options:
+        return self._client()._inner.session.options
+
+    def _call[Request: Message, Response: Message](
+        self, method: Method[Request, Response], request: Request, idempotency: Idempotency
+    ) -> Response:
+        cluster = self._client()._inner.session.cluster
+        return LOOP.run(cluster.call(method, request, idempotency)).response
+
+
+class AsyncTestServer:
+    """The asyncio API of a `TestServer`, available as its attribute `aio`."""
+
+    def __init__(self, server: TestServer) -> None:
+        self._server = server
+
+    async def advance(
+        self,
+        by: Duration,
+        *,
+        workers: Iterable[Worker[Any]] = (),
+        outbox: str | None = None,
+        outbox_schema: str | None = None,
+        timeout: Duration = 60,
+    ) -> None:
+        """Lets time pass without blocking the event loop. See `TestServer.advance`.
+
+        Asynchronous handlers run on the caller's event loop, so they can use the test's connections. Push endpoints that
+        are served on that loop can answer in the meantime.
+        """
+        advance = Advance(self._server._client_options(), by, workers, outbox, outbox_schema, timeout)
+        try:
+            await asyncio.to_thread(advance.run, asyncio.get_running_loop())
+        except asyncio.CancelledError:
+            advance.cancel()
+            raise

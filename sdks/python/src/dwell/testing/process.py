@@ -7,6 +7,7 @@ import subprocess
 import sysconfig
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 from dwell.errors import DwellError
@@ -21,7 +22,7 @@ def run_server(arguments: Sequence[str], *, ready: str) -> Iterator[list[str]]:
     Raises `DwellError` if the binary is missing or exits before it is ready.
     """
     command = [_binary(), *arguments]
-    variables = {name: value for name, value in os.environ.items() if not _is_setting(name)}
+    variables = _child_environment({})
     with ExitStack() as held:
         # A pipe that nobody reads would fill up and block the server.
         log = held.enter_context(tempfile.TemporaryFile("w+"))
@@ -48,6 +49,37 @@ def run_server(arguments: Sequence[str], *, ready: str) -> Iterator[list[str]]:
         yield output
 
 
+@contextmanager
+def run_command(arguments: Sequence[str], settings: Mapping[str, str]) -> Iterator[Future[None]]:
+    """Runs a `dwell` command in the background, and kills it if it is still running when the block ends.
+
+    The future completes when the command exits. If the command fails, it has a `DwellError` with the error output.
+    """
+    with (
+        subprocess.Popen(
+            [_binary(), *arguments],
+            env=_child_environment(settings),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as command,
+        ThreadPoolExecutor(1) as thread,
+    ):
+
+        def finish() -> None:
+            _, errors = command.communicate()
+            if command.returncode:
+                raise DwellError(
+                    f"`dwell {shlex.join(arguments)}` exited with status {command.returncode}: {errors.strip()}"
+                )
+
+        try:
+            yield thread.submit(finish)
+        finally:
+            command.kill()
+
+
 def exported(output: Sequence[str]) -> dict[str, str]:
     """Returns the variables in the `export` line of a server's output."""
     return dict(word.split("=", 1) for line in output if line.startswith("export ") for word in shlex.split(line)[1:])
@@ -55,7 +87,7 @@ def exported(output: Sequence[str]) -> dict[str, str]:
 
 @contextmanager
 def environment(settings: Mapping[str, str]) -> Iterator[None]:
-    """Replaces all `DWELL_*` settings inside the block, because they may be meant for the developer's own cluster."""
+    """Replaces the client's `DWELL_*` settings inside the block, because they may be meant for the developer's cluster."""
     before = _replace_settings(settings)
     try:
         yield
@@ -70,7 +102,14 @@ def _replace_settings(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def _is_setting(name: str) -> bool:
-    return name.startswith("DWELL_") and name != "DWELL_BINARY"
+    # The application under test may read `DWELL_OUTBOX_*` to find its database.
+    return name.startswith("DWELL_") and name != "DWELL_BINARY" and not name.startswith("DWELL_OUTBOX_")
+
+
+def _child_environment(settings: Mapping[str, str]) -> dict[str, str]:
+    """Returns the environment of a `dwell` process, in which `settings` are the only `DWELL_*` variables."""
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("DWELL_")}
+    return {**inherited, **settings}
 
 
 def _binary() -> str:

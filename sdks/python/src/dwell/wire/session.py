@@ -20,7 +20,7 @@ class Session:
     """A client's connections and in-flight operations."""
 
     def __init__(self, options: Options) -> None:
-        self._options = options
+        self.options = options
         self._begin()
         _SESSIONS.add(self)
 
@@ -32,7 +32,7 @@ class Session:
         self._begin()
 
     def _begin(self) -> None:
-        self.cluster = Cluster(self._options)
+        self.cluster = Cluster(self.options)
         self.producers = ProducerPool()
         self.direct_publish_lock = threading.Lock()
         """The lock that guards `direct_producers`. A thread holds it while publishing outside the event loop."""

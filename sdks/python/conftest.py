@@ -9,7 +9,7 @@ import dwell
 if TYPE_CHECKING:
     from dwell.testing import DevServer
 
-pytest_plugins = ["dwell.testing"]
+pytest_plugins = ["dwell.testing", "postgres"]
 
 _numbers = itertools.count(1)
 
