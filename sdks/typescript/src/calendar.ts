@@ -12,6 +12,7 @@ export interface CalendarOptions extends CalendarDefinition, CallOptions {
 
 /** A calendar's definition and status. Its `lastYearCovered` is 0 if the dates never run out. */
 export interface CalendarInfo {
+  name: string;
   definition: Required<CalendarDefinition>;
   /** The highest version that the calendar was declared with. */
   version: number;
@@ -88,16 +89,8 @@ export class Calendar {
     const request = { calendar: this.name };
     const response = await transport.invoke(proto.CalendarsService.getCalendar, request, "read", { signal });
 
-    const { definition, version, open, changesAtMs, warnings } = proto.Calendar.create(response.calendar);
-    return {
-      definition: decodeDefinition(proto.CalendarDefinition.create(definition)),
-      version,
-      open,
-      changesAt: changesAtMs ? toDate(changesAtMs) : undefined,
-      queues: response.queues,
-      schedules: response.schedules,
-      warnings,
-    };
+    const { calendar, queues, schedules } = response;
+    return { ...decodeCalendarInfo(proto.Calendar.create(calendar)), queues, schedules };
   }
 
   /** Returns the next openings and the result of a delay. Throws `NotFound` if the calendar does not exist. */
@@ -127,4 +120,16 @@ export class Calendar {
     const request = { calendar: this.name };
     await this.#context.transport.invoke(proto.CalendarsService.deleteCalendar, request, "delete", { signal });
   }
+}
+
+export function decodeCalendarInfo(calendar: proto.Calendar): Omit<CalendarInfo, "queues" | "schedules"> {
+  const { name, definition, version, open, changesAtMs, warnings } = calendar;
+  return {
+    name,
+    definition: decodeDefinition(proto.CalendarDefinition.create(definition)),
+    version,
+    open,
+    changesAt: changesAtMs ? toDate(changesAtMs) : undefined,
+    warnings,
+  };
 }

@@ -1,14 +1,20 @@
-import { Calendar } from "./calendar.js";
+import { Calendar, type CalendarInfo, decodeCalendarInfo } from "./calendar.js";
 import { type Config, type ConnectOptions, resolveConfig } from "./config.js";
 import { Context } from "./context.js";
 import { text } from "./convert.js";
 import { Exchange } from "./exchange.js";
 import { type ErrorGroupOptions, type ErrorGroups, errorGroups } from "./failures.js";
+import { CalendarsService, ListCalendarsRequest } from "./generated/dwell/v1/calendars.js";
 import { InventoryService } from "./generated/dwell/v1/inventory.js";
+import { ListQueuesRequest, QueuesService } from "./generated/dwell/v1/queues.js";
+import { ListSchedulesRequest, SchedulesService } from "./generated/dwell/v1/schedules.js";
 import { ALL_QUEUES, type DueTime, type MatchingOptions, mutateMatching, newTime, type Progress } from "./matching.js";
+import { type ListOptions, pages } from "./pages.js";
 import type { Published } from "./publish/outgoing.js";
 import { Queue } from "./queue.js";
+import { decodeQueueInfo, type QueueInfo } from "./queue-info.js";
 import { Schedule } from "./schedule.js";
+import { decodeScheduleInfo, type ScheduleInfo } from "./schedule-info.js";
 import { type SearchOptions, type SearchResult, search } from "./search.js";
 import { Transaction } from "./transaction.js";
 import type { UnaryMethod } from "./transport/connection.js";
@@ -53,6 +59,24 @@ export class Client implements AsyncDisposable {
   /** Returns a handle to a calendar without contacting the server. */
   calendar(name: string): Calendar {
     return new Calendar(this.#context, text(name, "name"));
+  }
+
+  /** Yields the queues that the user may see, ordered by name. */
+  async *queues(options: ListOptions = {}): AsyncGenerator<QueueInfo, void> {
+    const listing = pages(this.#context, QueuesService.listQueues, ListQueuesRequest.create(), options);
+    for await (const page of listing) yield* page.queues.map(decodeQueueInfo);
+  }
+
+  /** Yields the schedules that the user may read, ordered by name. Only `Schedule.describe` has their history. */
+  async *schedules(options: ListOptions = {}): AsyncGenerator<Omit<ScheduleInfo, "history">, void> {
+    const listing = pages(this.#context, SchedulesService.listSchedules, ListSchedulesRequest.create(), options);
+    for await (const page of listing) yield* page.schedules.map(decodeScheduleInfo);
+  }
+
+  /** Yields the calendars, ordered by name. Only `Calendar.describe` names the queues and schedules that use one. */
+  async *calendars(options: ListOptions = {}): AsyncGenerator<Omit<CalendarInfo, "queues" | "schedules">, void> {
+    const listing = pages(this.#context, CalendarsService.listCalendars, ListCalendarsRequest.create(), options);
+    for await (const page of listing) yield* page.calendars.map(decodeCalendarInfo);
   }
 
   /**

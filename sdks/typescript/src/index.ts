@@ -24,6 +24,8 @@ export type { Backoff, PushSettings, RateLimit } from "./generated/settings.js";
 export type { History, HistoryEvent, MessageRef, Mutation, Outcome } from "./inventory.js";
 export { type Handlers, Jobs } from "./jobs.js";
 export type { DueTime, Filter, MatchingOptions, Progress } from "./matching.js";
+export { type Execute, Outbox, OutboxExchange, OutboxJobs, type OutboxOptions, OutboxQueue } from "./outbox/outbox.js";
+export type { ListOptions } from "./pages.js";
 export { PublishAllError } from "./publish/bulk.js";
 export type { CalendarTiming, Handle, MessageOptions, Published, PublishOptions } from "./publish/outgoing.js";
 export type {
@@ -31,13 +33,14 @@ export type {
   DeleteOptions,
   Forecast,
   MoveOptions,
-  QueueInfo,
   RecallOptions,
   RequestOptions,
   RescheduleOptions,
 } from "./queue.js";
 export { Queue } from "./queue.js";
-export { type DeclaredSchedule, type Recurrence, Schedule, type ScheduleOptions, type Triggered } from "./schedule.js";
+export type { QueueInfo } from "./queue-info.js";
+export { type DeclaredSchedule, type Recurrence, Schedule, type ScheduleOptions } from "./schedule.js";
+export type { Firing, ScheduleInfo } from "./schedule-info.js";
 export type { SearchOptions, SearchResult } from "./search.js";
 export type { QueueSettings } from "./settings.js";
 export { type BrowseOptions, StoredMessage } from "./stored.js";

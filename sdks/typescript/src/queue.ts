@@ -6,12 +6,11 @@ import { type ReceiveOptions, receive } from "./consume/receive.js";
 import { Worker, type WorkerOptions } from "./consume/worker.js";
 import { MessageContent } from "./content.js";
 import type { Context } from "./context.js";
-import { type EnumName, enumName, integer, record, rejectUnknown, text, toNumbers } from "./convert.js";
+import { integer, record, rejectUnknown, text } from "./convert.js";
 import { type ErrorGroupOptions, type ErrorGroups, errorGroups, type JobHistory, jobHistory } from "./failures.js";
 import { Due, InventoryService } from "./generated/dwell/v1/inventory.js";
-import { type PublishMessage, QueueCounts } from "./generated/dwell/v1/messages.js";
-import { QueueHealth, QueueStatus, WaitCause } from "./generated/dwell/v1/queue_health.js";
-import { Queue as ProtoQueue, QueuesService, QueueTotals } from "./generated/dwell/v1/queues.js";
+import type { PublishMessage } from "./generated/dwell/v1/messages.js";
+import { Queue as ProtoQueue, QueuesService } from "./generated/dwell/v1/queues.js";
 import { type History, history, type MessageRef, type Mutation, mutate } from "./inventory.js";
 import { type DueTime, type MatchingOptions, mutateMatching, newTime, type Progress } from "./matching.js";
 import { publishAll } from "./publish/bulk.js";
@@ -22,10 +21,11 @@ import {
   type Published,
   type PublishOptions,
 } from "./publish/outgoing.js";
+import { decodeQueueInfo, type QueueInfo } from "./queue-info.js";
 import { type SearchOptions, type SearchResult, search } from "./search.js";
 import { encodeSettings, type QueueSettings } from "./settings.js";
 import { type BrowseOptions, browse, get, type StoredMessage } from "./stored.js";
-import { type Duration, milliseconds, timerDelay, toDate } from "./time.js";
+import { type Duration, milliseconds, timerDelay } from "./time.js";
 import type { CallOptions } from "./transport/transport.js";
 
 export interface DeclareOptions extends QueueSettings, CallOptions {
@@ -58,26 +58,6 @@ export interface DeleteOptions extends CallOptions {
   ifEmpty?: boolean;
   /** Throws `FailedPrecondition` if the queue has consumers. */
   ifUnused?: boolean;
-}
-
-/** A queue's current message counts, and its counters since it was created. */
-export interface QueueInfo extends Record<keyof QueueCounts, number> {
-  /** The number of ready messages that additional workers could start, given the queue's limits and groups. */
-  deliverable: number;
-  consumers: number;
-  status: EnumName<typeof QueueStatus>;
-  /** The main reason for the status, if there is anything to report. */
-  cause: EnumName<typeof WaitCause> | undefined;
-  /** The status, its cause and the remedy, in sentences. */
-  explanation: string;
-  /** The time at which delivery resumes, if the queue's calendar is closed or `pausedUntil` has not passed. */
-  opensAt: Date | undefined;
-  paused: boolean;
-  /** The highest version that the queue was declared with. */
-  version: number;
-  totals: Record<keyof QueueTotals, number>;
-  /** Configuration problems that cause messages to be lost or retained. */
-  warnings: string[];
 }
 
 export interface Forecast {
@@ -145,21 +125,7 @@ export class Queue<T = unknown> {
   async describe({ signal }: CallOptions = {}): Promise<QueueInfo> {
     const request = { queue: this.name, renew: false };
     const { queue } = await this.#context.transport.invoke(QueuesService.describeQueue, request, "read", { signal });
-    const { counts, totals, deliverable, consumers, warnings, settings, version } = ProtoQueue.create(queue);
-    const { status, cause, explanation, opensAtMs } = QueueHealth.create(queue?.health);
-    return {
-      ...toNumbers(QueueCounts.create(counts)),
-      totals: toNumbers(QueueTotals.create(totals)),
-      paused: settings?.paused ?? false,
-      deliverable: Number(deliverable),
-      consumers,
-      status: enumName(QueueStatus, status),
-      cause: cause ? enumName(WaitCause, cause) : undefined,
-      explanation,
-      opensAt: opensAtMs ? toDate(opensAtMs) : undefined,
-      warnings,
-      version,
-    };
+    return decodeQueueInfo(ProtoQueue.create(queue));
   }
 
   /**

@@ -1,16 +1,17 @@
 import type { Context } from "./context.js";
-import { type EnumName, enumName, enumValue, integer, text } from "./convert.js";
+import { enumValue, integer, text } from "./convert.js";
 import { InvalidArgument } from "./errors.js";
 import {
-  Firing,
-  FiringOutcome,
   Misfire,
   Overlap,
+  Firing as ProtoFiring,
+  Schedule as ProtoSchedule,
   ScheduleDefinition,
   SchedulesService,
   WhenClosed,
 } from "./generated/dwell/v1/schedules.js";
 import { encodeMessage, type MessageOptions } from "./publish/outgoing.js";
+import { decodeFiring, decodeScheduleInfo, type Firing, type ScheduleInfo } from "./schedule-info.js";
 import { type Duration, epochMilliseconds, milliseconds, optionalMilliseconds, toDate } from "./time.js";
 import type { CallOptions } from "./transport/transport.js";
 
@@ -71,13 +72,6 @@ export interface DeclaredSchedule {
   nextDue: Date[];
 }
 
-export interface Triggered {
-  /** Only `"stored"` means that a message was published. */
-  outcome: EnumName<typeof FiringOutcome>;
-  /** The reason that the message was not stored, if any. */
-  error: string;
-}
-
 /** A handle to a schedule, which publishes a message at recurring times. It runs on the server. */
 export class Schedule {
   readonly name: string;
@@ -123,14 +117,23 @@ export class Schedule {
     return { description, nextDue: nextDue.map((due) => toDate(due.atMs)) };
   }
 
+  /** Returns the schedule's definition, status and recent firings. Throws `NotFound` if it does not exist. */
+  async describe({ signal }: CallOptions = {}): Promise<ScheduleInfo> {
+    const { transport } = this.#context;
+    const request = { schedule: this.name, nextMax: 0 };
+    const { schedule, history } = await transport.invoke(SchedulesService.describeSchedule, request, "read", {
+      signal,
+    });
+    return { ...decodeScheduleInfo(ProtoSchedule.create(schedule)), history: history.map(decodeFiring) };
+  }
+
   /** Fires the schedule now. Throws `OutcomeUnknown` if the response is lost, because a retry could fire twice. */
-  async trigger({ signal }: CallOptions = {}): Promise<Triggered> {
+  async trigger({ signal }: CallOptions = {}): Promise<Firing> {
     const request = { schedule: this.name };
     const response = await this.#context.transport.invoke(SchedulesService.triggerSchedule, request, "once", {
       signal,
     });
-    const { outcome, error } = Firing.create(response.firing);
-    return { outcome: enumName(FiringOutcome, outcome), error };
+    return decodeFiring(ProtoFiring.create(response.firing));
   }
 
   /** Stops the schedule from firing. Throws `NotFound` if the schedule does not exist. */

@@ -1,23 +1,35 @@
 // The conformance runner. See sdks/conformance/README.md for the protocol.
 
+import assert from "node:assert/strict";
 import { isUtf8 } from "node:buffer";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import {
+  type CalendarInfo,
   type Client,
   connect,
   type DwellError,
+  type Handlers,
+  Jobs,
   type MessageContent,
+  type Middleware,
+  Outbox,
   type Published,
   type Queue,
   Reject,
   Retry,
+  type SearchResult,
   Snooze,
 } from "dwell-client";
 import { AddUserRequest, SetPermissionRequest, UsersService } from "dwell-client/api";
 
 // biome-ignore lint/suspicious/noExplicitAny: Operations are untyped JSON, which the client validates.
 type Json = any;
+
+interface Kinds {
+  welcome: { to: string };
+  invoice: { order: number };
+}
 
 const DURATIONS = new Set(
   "aging backoff dedupeWindow defaultDelay delay every idleTtl interval leaseTimeout maxWait messageTtl sessionTimeout timeout ttl wait within workingTime workTimeout".split(
@@ -34,10 +46,11 @@ function convert(operation: Json): Json {
   const entries = Object.entries<Json>(operation).map(([key, value]) => {
     const name = key.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
     if (DURATIONS.has(name)) return [name, Math.round(value * 1000)];
-    if (name === "dueAt" || name === "expiresAt") return [name, new Date(value)];
+    if (name === "dueAt" || name === "expiresAt" || name === "startAt") return [name, new Date(value)];
     if (name === "withError") return ["error", value];
     if (name === "body") return ["data", value.startsWith("hex:") ? Buffer.from(value.slice(4), "hex") : value];
-    if (name === "rateLimit" || name === "groupRateLimit" || name === "calendar") return [name, convert(value)];
+    if (name === "rateLimit" || name === "groupRateLimit") return [name, convert(value)];
+    if (name === "calendar" && typeof value === "object") return [name, convert(value)];
     if (name === "message" || name === "consumer") return [name, kept.get(value)];
     return [name, value];
   });
@@ -57,6 +70,14 @@ function publishedJson(copies: Published[]): Json {
   return { queues, duplicate, originalState, dueAt: dueAt?.getTime() ?? null, ...effect };
 }
 
+function searchJson(result: SearchResult): Json {
+  return { ...result, messages: result.messages.map(messageJson) };
+}
+
+function calendarJson({ definition, ...status }: Omit<CalendarInfo, "queues" | "schedules">): Json {
+  return { ...definition, ...status };
+}
+
 /** Checks that an operation has no arguments left that the runner would ignore. */
 function none(rest: object): undefined {
   if (Object.keys(rest).length > 0) throw new Error(`unknown arguments: ${Object.keys(rest)}`);
@@ -68,6 +89,50 @@ async function obey(queue: Queue, verdict: Json = {}): Promise<void> {
   if ("retry" in verdict) throw new Retry(verdict.retry === null ? undefined : verdict.retry * 1000);
   if ("snooze" in verdict) throw new Snooze(verdict.snooze * 1000);
   while ("until_requeued" in verdict && (await queue.describe()).totals.requeued < verdict.until_requeued);
+}
+
+async function runWorker(queue: Queue, name: string, { verdicts = {}, kinds, middleware = [], ...rest }: Json) {
+  const calls: string[] = [];
+  const handlers: Handlers<Kinds> = {
+    welcome: (job) => calls.push(`welcome ${job.data.to}`),
+    invoice: (job) => calls.push(`invoice ${job.data.order}`),
+  };
+  const options = { name, middleware: middleware.map((label: string) => recorder(label, calls)), ...rest };
+
+  const selected = Object.entries(handlers).filter(([kind]) => kinds?.includes(kind));
+  const worker = kinds
+    ? new Jobs<Json>(queue).work(Object.fromEntries(selected), options)
+    : queue.work((message) => obey(queue, verdicts[message.text()]), options);
+  kept.set(name, worker);
+  await worker.done;
+  return { calls };
+}
+
+function recorder(label: string, calls: string[]): Middleware {
+  return async (_, next) => {
+    calls.push(`enter ${label}`);
+    try {
+      await next();
+    } catch (error) {
+      calls.push(`fail ${label}`);
+      throw error;
+    }
+    calls.push(`leave ${label}`);
+  };
+}
+
+/** Answers with the statement that `write` runs on an outbox. */
+async function outboxRow(schema: string | undefined, write: (outbox: Outbox) => Promise<void>): Promise<Json> {
+  const statements: Json[] = [];
+  const execute = async (sql: string, [row = ""]: string[]) => statements.push({ sql, row: JSON.parse(row) });
+  try {
+    await write(new Outbox(execute, { schema }));
+  } catch (error) {
+    assert.equal(statements.length, 0);
+    throw error;
+  }
+  assert.equal(statements.length, 1);
+  return statements[0];
 }
 
 async function run({ do: action, client: clientName = "client", as: name, ack, ...operation }: Json): Promise<Json> {
@@ -113,6 +178,20 @@ async function run({ do: action, client: clientName = "client", as: name, ack, .
       return none(options) ?? void (message.signal.aborted || (await once(message.signal, "abort")));
     case "worker.stop":
       return none(options) ?? void kept.get(worker).close();
+    case "outbox.publish": {
+      const { schema, kind, data, ...rest } = options;
+      return outboxRow(schema, (outbox) => {
+        if (exchange !== undefined) return outbox.exchange(exchange).publish(data, { kind, ...rest });
+        if (kind !== undefined) return outbox.jobs<Kinds>(queueName).publish(kind, data, rest);
+        return outbox.queue(queueName).publish(data, rest);
+      });
+    }
+    case "outbox.recall":
+    case "outbox.reschedule": {
+      const { schema, id, ...rest } = options;
+      const method: "recall" | "reschedule" = action.split(".")[1];
+      return outboxRow(schema, (outbox) => outbox.queue(queueName)[method](message ?? id, rest));
+    }
   }
   const client = clients.get(clientName);
   if (!client) throw new Error(`client ${clientName} is not connected`);
@@ -120,6 +199,16 @@ async function run({ do: action, client: clientName = "client", as: name, ack, .
   switch (action) {
     case "close":
       return client.close();
+    case "client.queues":
+      return Array.fromAsync(client.queues(options));
+    case "client.schedules":
+      return Array.fromAsync(client.schedules(options));
+    case "client.calendars":
+      return Array.fromAsync(client.calendars(options), calendarJson);
+    case "client.search":
+      return searchJson(await client.search(options));
+    case "queue.search":
+      return searchJson(await queue.search(options));
     case "queue.declare":
       return void (await queue.declare(options));
     case "queue.update":
@@ -180,12 +269,12 @@ async function run({ do: action, client: clientName = "client", as: name, ack, .
       const { within, ...rest } = options;
       return none(rest) ?? queue.forecast(within);
     }
-    case "worker.run": {
-      const { verdicts = {}, ...rest } = options;
-      const started = queue.work((message) => obey(queue, verdicts[message.text()]), { name: worker, ...rest });
-      kept.set(worker, started);
-      return started.done;
+    case "job.publish": {
+      const { kind, data, ...rest } = options;
+      return publishedJson([keep(await new Jobs<Kinds>(queue).publish(kind, data, rest))]);
     }
+    case "worker.run":
+      return runWorker(queue, worker, options);
     case "transaction": {
       const { acks, messages, ...rest } = options;
       none(rest);
@@ -211,10 +300,28 @@ async function run({ do: action, client: clientName = "client", as: name, ack, .
       return none(options) ?? client.schedule(schedule).resume();
     case "schedule.declare":
       return void (await client.schedule(schedule).declare(options));
+    case "schedule.describe":
+      return none(options) ?? client.schedule(schedule).describe();
     case "schedule.trigger":
       return none(options) ?? client.schedule(schedule).trigger();
     case "schedule.delete":
       return none(options) ?? client.schedule(schedule).delete();
+    case "calendar.declare": {
+      const { calendar, ...rest } = options;
+      return void (await client.calendar(calendar).declare(rest));
+    }
+    case "calendar.describe": {
+      const { calendar, ...rest } = options;
+      return none(rest) ?? calendarJson(await client.calendar(calendar).describe());
+    }
+    case "calendar.preview": {
+      const { calendar, ...rest } = options;
+      return client.calendar(calendar).preview(rest);
+    }
+    case "calendar.delete": {
+      const { calendar, ...rest } = options;
+      return none(rest) ?? client.calendar(calendar).delete();
+    }
   }
   const { user, password, read, write, ...rest } = options;
   const permission = { read, write };
@@ -237,6 +344,7 @@ function snakeCase(name: string): string {
 /** Converts a result to the scenarios' names and types. */
 function toJson(value: Json): Json {
   if (value instanceof Date) return value.getTime();
+  if (typeof value === "bigint") return Number(value);
   if (Array.isArray(value)) return value.map(toJson);
   if (!(value instanceof Object)) return value ?? null;
   const entries = Object.entries(value).map(([key, item]) => [snakeCase(key), key === "headers" ? item : toJson(item)]);

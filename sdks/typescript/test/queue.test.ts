@@ -175,3 +175,10 @@ test("a push queue posts signed requests", async (t) => {
   const [[request]] = await Promise.all([once(server, "request"), hooks.publish("x")]);
   assert.match(request.headers["webhook-signature"], /^v1,/);
 });
+
+test("a listing covers more than one page", async () => {
+  const { client } = await namespace();
+  const names = Array.from({ length: 101 }, (_, index) => `jobs-${1000 + index}`);
+  await Promise.all([...names, "mails"].map((name) => client.queue(name).declare()));
+  assert.deepEqual(await Array.fromAsync(client.queues({ prefix: "jobs-" }), ({ name }) => name), names);
+});
