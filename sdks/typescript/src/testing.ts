@@ -2,13 +2,15 @@
 
 import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
+import { type AdvanceOptions, advance } from "./advance.js";
 import { Client } from "./client.js";
 import { type ConnectOptions, resolveConfig } from "./config.js";
 import { DwellError } from "./errors.js";
 import { ClusterService, GetClusterStatusRequest } from "./generated/dwell/v1/cluster.js";
 import { CreateNamespaceRequest, NamespacesService } from "./generated/dwell/v1/namespaces.js";
-import { TimeService } from "./generated/dwell/v1/time.js";
-import { type Duration, epochMilliseconds, milliseconds, toDate } from "./time.js";
+import { type Duration, epochMilliseconds, toDate } from "./time.js";
+
+export type { AdvanceOptions };
 
 export interface TestServerOptions {
   /** The initial time of each namespace, in the years 2020 to 9999. Defaults to the system time. */
@@ -26,16 +28,15 @@ export class TestNamespace {
   /** The variables that point `connect()` or a child process to this namespace. */
   readonly env: { DWELL_SERVER: string; DWELL_NAMESPACE: string };
   readonly #clients: Client[];
-  readonly #clock: Client;
+  readonly #binary: string;
 
   /** @internal */
-  constructor(address: string, namespace: string, clients: Client[]) {
+  constructor(binary: string, address: string, namespace: string, clients: Client[]) {
     this.address = address;
     this.env = { DWELL_SERVER: address, DWELL_NAMESPACE: namespace };
     this.#clients = clients;
+    this.#binary = binary;
     this.client = this.connect();
-    // An advance takes one commit per due time, so it can be slow.
-    this.#clock = this.connect({ timeout: "10m" });
   }
 
   /** Returns another client, which is closed with the server. It ignores the process's `DWELL_*` variables. */
@@ -48,24 +49,36 @@ export class TestNamespace {
   /** Returns the time on this namespace's clock. Base absolute times on it instead of on `new Date()`. */
   async now(): Promise<Date> {
     const request = GetClusterStatusRequest.create();
-    const { clock } = await this.#clock.call(ClusterService.getClusterStatus, request, { idempotent: true });
+    const { clock } = await this.client.call(ClusterService.getClusterStatus, request, { idempotent: true });
     return toDate((clock?.clusterTimeUs ?? 0n) / 1000n);
   }
 
-  /** Lets time pass, and resolves once everything due has been released. Does not wait for workers. */
-  async advance(by: Duration): Promise<void> {
-    await this.#clock.call(TimeService.advanceClock, { durationMs: milliseconds(by, "by") });
+  /**
+   * Lets time pass, and does the work that falls due. `by` may be 0.
+   *
+   * Starts `workers`, and stops the clock at every due time on the way, including the start and the end. At each stop,
+   * relays the `outbox`, and waits until the workers' queues and all push queues have nothing left to process. Then
+   * stops the workers gracefully. A handler that throws fails its attempt as usual, and is retried as the clock moves.
+   *
+   * Throws `DwellError` if a stop takes longer than `timeout`, or if an outbox row fails or lacks its queue. If a
+   * worker stops with an error, such as `NotFound`, throws that error. The clock may then have moved part of the way.
+   */
+  advance(by: Duration, options: AdvanceOptions = {}): Promise<void> {
+    const program = { binary: this.#binary, env: { ...inheritedEnv(), ...this.env } };
+    return advance(program, this.client, by, options);
   }
 }
 
 /** A running `dwell test-server` and its default namespace. It stops when this process exits, at the latest. */
 export class TestServer extends TestNamespace implements AsyncDisposable {
   readonly #clients: Client[];
+  readonly #binary: string;
   readonly #stop: () => Promise<void>;
   #namespaces = 0;
 
-  private constructor(address: string, clients: Client[], stop: () => Promise<void>) {
-    super(address, "default", clients);
+  private constructor(binary: string, address: string, clients: Client[], stop: () => Promise<void>) {
+    super(binary, address, "default", clients);
+    this.#binary = binary;
     this.#clients = clients;
     this.#stop = stop;
   }
@@ -76,9 +89,10 @@ export class TestServer extends TestNamespace implements AsyncDisposable {
     binary = process.env.DWELL_BINARY || "dwell",
   }: TestServerOptions = {}): Promise<TestServer> {
     const options = now ? [`--start-at=${epochMilliseconds(now, "now")}`] : [];
-    // The variables may be meant for the developer's own cluster.
-    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DWELL_")));
-    const server = spawn(binary, ["test-server", ...options], { env, stdio: ["ignore", "pipe", "pipe"] });
+    const server = spawn(binary, ["test-server", ...options], {
+      env: inheritedEnv(),
+      stdio: ["ignore", "pipe", "pipe"],
+    });
     const exited = new Promise((resolve) => server.on("close", resolve));
     let log = "";
     server.stderr.on("data", (chunk) => {
@@ -100,7 +114,7 @@ export class TestServer extends TestNamespace implements AsyncDisposable {
       stdio: ["pipe", "ignore", "ignore"],
     });
     server.on("exit", () => watchdog.kill());
-    return new TestServer(address, [], async () => {
+    return new TestServer(binary, address, [], async () => {
       server.kill();
       await exited;
     });
@@ -111,7 +125,7 @@ export class TestServer extends TestNamespace implements AsyncDisposable {
     const name = `test-${++this.#namespaces}`;
     const request = CreateNamespaceRequest.create({ name });
     await this.client.call(NamespacesService.createNamespace, request, { idempotent: true });
-    return new TestNamespace(this.address, name, this.#clients);
+    return new TestNamespace(this.#binary, this.address, name, this.#clients);
   }
 
   /** Closes the server's clients, stops the server and deletes its data. */
@@ -123,4 +137,9 @@ export class TestServer extends TestNamespace implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
+
+/** Returns the environment without `DWELL_*`, which may be meant for the developer's own cluster or database. */
+function inheritedEnv(): NodeJS.ProcessEnv {
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("DWELL_")));
 }

@@ -61,8 +61,9 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   /** Resolves when the worker has shut down. Rejects if a permanent error, such as `NotFound`, stopped it. */
   readonly done: Promise<void>;
   readonly name: string;
+  /** The name of the queue that the worker consumes. */
+  readonly queue: string;
   readonly #context: Context;
-  readonly #queue: string;
   readonly #handler: Handler<T>;
   readonly #subscription: Subscription;
   /** The lease that each slot's handler is processing. */
@@ -70,6 +71,8 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   /** The number of handled messages whose outcome is still being reported. */
   #reporting = 0;
   #onReported = () => {};
+  /** Resolves when a shutdown stops waiting for running handlers. */
+  readonly #giveUp = Promise.withResolvers<void>();
 
   /** @internal */
   constructor(context: Context, queue: string, handler: Handler<T>, options: WorkerOptions<T>) {
@@ -80,7 +83,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     this.name = text(name, "name");
     const shutdownMs = shutdownTimeout === undefined ? undefined : timerDelay(shutdownTimeout, "shutdownTimeout");
     this.#context = context;
-    this.#queue = queue;
+    this.queue = queue;
     this.#handler = withMiddleware(handler, middleware);
     const subscription = { ...subscriptionOptions({ prefetch, ...rest }, true), worker: this.name };
     this.#subscription = context.subscribe(queue, subscription, signal);
@@ -100,6 +103,22 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     await Promise.allSettled([this.done]);
   }
 
+  /**
+   * Like `close`, but gives up running handlers after at most `timeoutMs`. Returns false if that time ran out.
+   *
+   * @internal
+   */
+  async closeWithin(timeoutMs: number): Promise<boolean> {
+    let inTime = true;
+    const timer = setTimeout(() => {
+      inTime = false;
+      this.#giveUp.resolve();
+    }, timeoutMs);
+    await this.close();
+    clearTimeout(timer);
+    return inTime;
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
@@ -111,10 +130,9 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
     const finished = Promise.all(slots.map((slot) => slot.catch((error) => failures.push(error))));
     const stoppedBy = await Promise.race([this.#subscription.inbox.whenClosed, finished.then(() => undefined)]);
     if (stoppedBy) failures.push(stoppedBy);
-    await new Promise((resolve) => {
-      const timer = shutdownMs === undefined ? undefined : setTimeout(resolve, shutdownMs);
-      void finished.then(() => resolve(clearTimeout(timer)));
-    });
+    const timer = shutdownMs === undefined ? undefined : setTimeout(this.#giveUp.resolve, shutdownMs);
+    await Promise.race([finished, this.#giveUp.promise]);
+    clearTimeout(timer);
     for (const lease of this.#running) if (lease) this.#abandon(lease);
     if (this.#reporting > 0) {
       await new Promise<void>((resolve) => {
@@ -126,10 +144,10 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   }
 
   #abandon(lease: Lease): void {
-    this.#log("warn", `the handler of ${lease} exceeded \`shutdownTimeout\``);
+    this.#log("warn", `the handler of ${lease} did not finish in time for the shutdown`);
     // `abandoned` tells the server that the handler may still run. If this fails, closing requeues the message.
     if (!lease.settling) lease.settle(lease, { ...REQUEUE, abandoned: 1 }).catch(() => {});
-    lease.lose(new LeaseLost(`the worker gave up ${lease} after \`shutdownTimeout\``));
+    lease.lose(new LeaseLost(`the worker gave up ${lease} to shut down`));
   }
 
   async #runSlot(slot: number): Promise<void> {
@@ -196,7 +214,7 @@ export class Worker<T = unknown> extends EventEmitter<WorkerEvents<T>> implement
   }
 
   #log(level: "warn" | "error", text: string): void {
-    this.#context.transport.config.logger[level](`dwell: queue \`${this.#queue}\`: ${text}`);
+    this.#context.transport.config.logger[level](`dwell: queue \`${this.queue}\`: ${text}`);
   }
 }
 
