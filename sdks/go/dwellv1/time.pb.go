@@ -309,6 +309,14 @@ type AdvanceClockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The namespace's new time, in milliseconds since the Unix epoch.
 	ClusterTimeMs int64 `protobuf:"varint,1,opt,name=cluster_time_ms,json=clusterTimeMs,proto3" json:"cluster_time_ms,omitempty"`
+	// A time before which nothing falls due, in milliseconds since the Unix epoch. Unset if no timer is pending.
+	NextDueAtMs *int64 `protobuf:"varint,2,opt,name=next_due_at_ms,json=nextDueAtMs,proto3,oneof" json:"next_due_at_ms,omitempty"`
+	// The queues that have a leased message, or a message that a consumer could receive now. In a partitioned namespace,
+	// a queue is listed once for each partition in which it is busy.
+	BusyQueues []*BusyQueue `protobuf:"bytes,3,rep,name=busy_queues,json=busyQueues,proto3" json:"busy_queues,omitempty"`
+	// The number of deliveries that the existing queues have made. Partitions are read one by one, so the namespace is
+	// known to be idle only if two responses in a row have the same number and no busy queue.
+	Deliveries    uint64 `protobuf:"varint,4,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -350,6 +358,91 @@ func (x *AdvanceClockResponse) GetClusterTimeMs() int64 {
 	return 0
 }
 
+func (x *AdvanceClockResponse) GetNextDueAtMs() int64 {
+	if x != nil && x.NextDueAtMs != nil {
+		return *x.NextDueAtMs
+	}
+	return 0
+}
+
+func (x *AdvanceClockResponse) GetBusyQueues() []*BusyQueue {
+	if x != nil {
+		return x.BusyQueues
+	}
+	return nil
+}
+
+func (x *AdvanceClockResponse) GetDeliveries() uint64 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return 0
+}
+
+// A queue that has work for its consumers.
+type BusyQueue struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The queue's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The number of messages that consumers hold.
+	Leased uint64 `protobuf:"varint,2,opt,name=leased,proto3" json:"leased,omitempty"`
+	// True if the server is pushing the queue's messages to a URL.
+	IsPushed      bool `protobuf:"varint,3,opt,name=is_pushed,json=isPushed,proto3" json:"is_pushed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BusyQueue) Reset() {
+	*x = BusyQueue{}
+	mi := &file_dwell_v1_time_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BusyQueue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BusyQueue) ProtoMessage() {}
+
+func (x *BusyQueue) ProtoReflect() protoreflect.Message {
+	mi := &file_dwell_v1_time_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BusyQueue.ProtoReflect.Descriptor instead.
+func (*BusyQueue) Descriptor() ([]byte, []int) {
+	return file_dwell_v1_time_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *BusyQueue) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BusyQueue) GetLeased() uint64 {
+	if x != nil {
+		return x.Leased
+	}
+	return 0
+}
+
+func (x *BusyQueue) GetIsPushed() bool {
+	if x != nil {
+		return x.IsPushed
+	}
+	return false
+}
+
 var File_dwell_v1_time_proto protoreflect.FileDescriptor
 
 const file_dwell_v1_time_proto_rawDesc = "" +
@@ -373,9 +466,20 @@ const file_dwell_v1_time_proto_rawDesc = "" +
 	"\tschedules\x18\x06 \x01(\x04R\tschedules\"6\n" +
 	"\x13AdvanceClockRequest\x12\x1f\n" +
 	"\vduration_ms\x18\x01 \x01(\x03R\n" +
-	"durationMs\">\n" +
+	"durationMs\"\xd1\x01\n" +
 	"\x14AdvanceClockResponse\x12&\n" +
-	"\x0fcluster_time_ms\x18\x01 \x01(\x03R\rclusterTimeMs2\xaa\x01\n" +
+	"\x0fcluster_time_ms\x18\x01 \x01(\x03R\rclusterTimeMs\x12(\n" +
+	"\x0enext_due_at_ms\x18\x02 \x01(\x03H\x00R\vnextDueAtMs\x88\x01\x01\x124\n" +
+	"\vbusy_queues\x18\x03 \x03(\v2\x13.dwell.v1.BusyQueueR\n" +
+	"busyQueues\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\x04 \x01(\x04R\n" +
+	"deliveriesB\x11\n" +
+	"\x0f_next_due_at_ms\"T\n" +
+	"\tBusyQueue\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06leased\x18\x02 \x01(\x04R\x06leased\x12\x1b\n" +
+	"\tis_pushed\x18\x03 \x01(\bR\bisPushed2\xaa\x01\n" +
 	"\x04Time\x12S\n" +
 	"\x0eSetClusterTime\x12\x1f.dwell.v1.SetClusterTimeRequest\x1a .dwell.v1.SetClusterTimeResponse\x12M\n" +
 	"\fAdvanceClock\x12\x1d.dwell.v1.AdvanceClockRequest\x1a\x1e.dwell.v1.AdvanceClockResponseBw\n" +
@@ -393,25 +497,27 @@ func file_dwell_v1_time_proto_rawDescGZIP() []byte {
 	return file_dwell_v1_time_proto_rawDescData
 }
 
-var file_dwell_v1_time_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_dwell_v1_time_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_dwell_v1_time_proto_goTypes = []any{
 	(*SetClusterTimeRequest)(nil),  // 0: dwell.v1.SetClusterTimeRequest
 	(*AgreedTime)(nil),             // 1: dwell.v1.AgreedTime
 	(*SetClusterTimeResponse)(nil), // 2: dwell.v1.SetClusterTimeResponse
 	(*AdvanceClockRequest)(nil),    // 3: dwell.v1.AdvanceClockRequest
 	(*AdvanceClockResponse)(nil),   // 4: dwell.v1.AdvanceClockResponse
+	(*BusyQueue)(nil),              // 5: dwell.v1.BusyQueue
 }
 var file_dwell_v1_time_proto_depIdxs = []int32{
 	1, // 0: dwell.v1.SetClusterTimeRequest.agreed:type_name -> dwell.v1.AgreedTime
-	0, // 1: dwell.v1.Time.SetClusterTime:input_type -> dwell.v1.SetClusterTimeRequest
-	3, // 2: dwell.v1.Time.AdvanceClock:input_type -> dwell.v1.AdvanceClockRequest
-	2, // 3: dwell.v1.Time.SetClusterTime:output_type -> dwell.v1.SetClusterTimeResponse
-	4, // 4: dwell.v1.Time.AdvanceClock:output_type -> dwell.v1.AdvanceClockResponse
-	3, // [3:5] is the sub-list for method output_type
-	1, // [1:3] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	5, // 1: dwell.v1.AdvanceClockResponse.busy_queues:type_name -> dwell.v1.BusyQueue
+	0, // 2: dwell.v1.Time.SetClusterTime:input_type -> dwell.v1.SetClusterTimeRequest
+	3, // 3: dwell.v1.Time.AdvanceClock:input_type -> dwell.v1.AdvanceClockRequest
+	2, // 4: dwell.v1.Time.SetClusterTime:output_type -> dwell.v1.SetClusterTimeResponse
+	4, // 5: dwell.v1.Time.AdvanceClock:output_type -> dwell.v1.AdvanceClockResponse
+	4, // [4:6] is the sub-list for method output_type
+	2, // [2:4] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_dwell_v1_time_proto_init() }
@@ -423,13 +529,14 @@ func file_dwell_v1_time_proto_init() {
 		(*SetClusterTimeRequest_ClusterTimeMs)(nil),
 		(*SetClusterTimeRequest_Agreed)(nil),
 	}
+	file_dwell_v1_time_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_dwell_v1_time_proto_rawDesc), len(file_dwell_v1_time_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -51,8 +51,11 @@ type TimeClient interface {
 	// `dwell-namespace` metadata selects the namespace. Requires an administrator.
 	//
 	// The clock stops at every due time on the way, so schedules fire each time, and messages, leases and deduplication
-	// windows expire in order. The call returns once everything due has been released. It does not wait for consumers.
-	// If the call is cancelled, the clock stays at the time that it has reached.
+	// windows expire in order. The call returns once everything due has been released. If it is cancelled, the clock
+	// stays at the time that it has reached.
+	//
+	// The call does not wait for consumers. To let them keep up, advance to each `next_due_at_ms` in turn, and in between
+	// repeat the call with a duration of 0 until their queues are not busy. `dwell cluster time advance` does that.
 	//
 	// Errors:
 	//
@@ -114,8 +117,11 @@ type TimeServer interface {
 	// `dwell-namespace` metadata selects the namespace. Requires an administrator.
 	//
 	// The clock stops at every due time on the way, so schedules fire each time, and messages, leases and deduplication
-	// windows expire in order. The call returns once everything due has been released. It does not wait for consumers.
-	// If the call is cancelled, the clock stays at the time that it has reached.
+	// windows expire in order. The call returns once everything due has been released. If it is cancelled, the clock
+	// stays at the time that it has reached.
+	//
+	// The call does not wait for consumers. To let them keep up, advance to each `next_due_at_ms` in turn, and in between
+	// repeat the call with a duration of 0 until their queues are not busy. `dwell cluster time advance` does that.
 	//
 	// Errors:
 	//
