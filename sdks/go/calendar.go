@@ -34,13 +34,16 @@ func (c *CalendarHandle) Delete(ctx context.Context) error {
 
 // CalendarInfo is a snapshot of a calendar.
 type CalendarInfo struct {
+	// Name is the name of the calendar.
+	Name string
 	// Definition has the highest Version that the calendar was declared with.
 	Definition CalendarDefinition
 	// Open is true if the calendar is open now, in its own time zone.
 	Open bool
 	// ChangesAt is the time at which an open calendar closes, or a closed one opens. It is zero beyond 10 years.
 	ChangesAt time.Time
-	// Queues and Schedules name the first 100 of each that use the calendar, among those that the user may see.
+	// Queues and Schedules name the first 100 of each that use the calendar, among those that the user may see. They are
+	// empty in the results of [Client.Calendars].
 	Queues, Schedules []string
 	// Warnings describes problems, such as dates that are about to run out.
 	Warnings []string
@@ -49,15 +52,20 @@ type CalendarInfo struct {
 // Describe returns the calendar's definition and status, and what uses it.
 func (c *CalendarHandle) Describe(ctx context.Context) (CalendarInfo, error) {
 	response, err := pb.NewCalendarsClient(c.client.caller(readOnly)).GetCalendar(ctx, &pb.GetCalendarRequest{Calendar: c.name})
-	calendar := response.GetCalendar()
+	info := calendarInfoFrom(response.GetCalendar())
+	info.Queues = response.GetQueues()
+	info.Schedules = response.GetSchedules()
+	return info, err
+}
+
+func calendarInfoFrom(calendar *pb.Calendar) CalendarInfo {
 	return CalendarInfo{
+		Name:       calendar.GetName(),
 		Definition: calendarDefinitionOf(calendar),
 		Open:       calendar.GetOpen(),
 		ChangesAt:  fromMillis(calendar.GetChangesAtMs()),
-		Queues:     response.GetQueues(),
-		Schedules:  response.GetSchedules(),
 		Warnings:   calendar.GetWarnings(),
-	}, err
+	}
 }
 
 // CalendarPreviewOptions is the question that [CalendarHandle.Preview] answers.

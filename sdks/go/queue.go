@@ -111,6 +111,8 @@ func (q *Queue) Delete(ctx context.Context, conditions ...DeleteCondition) (int,
 
 // QueueInfo is a snapshot of a queue.
 type QueueInfo struct {
+	// Name is the name of the queue.
+	Name string
 	// Scheduled, Ready and Leased count the messages that wait for their due time, wait for a consumer, or have one.
 	Scheduled, Ready, Leased int
 	// Failed counts the rejected and exhausted messages that are kept for [Queue.Retry].
@@ -132,12 +134,22 @@ type QueueInfo struct {
 // Describe returns the queue's message counts and settings.
 func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
 	response, err := pb.NewQueuesClient(q.client.caller(readOnly)).DescribeQueue(ctx, &pb.DescribeQueueRequest{Queue: q.name})
-	queue := response.GetQueue()
+	return queueInfoFrom(response.GetQueue()), err
+}
+
+func queueInfoFrom(queue *pb.Queue) QueueInfo {
 	counts := queue.GetCounts()
 	return QueueInfo{
-		Scheduled: int(counts.GetScheduled()), Ready: int(counts.GetReady()), Leased: int(counts.GetLeased()),
-		Failed: int(counts.GetFailed()), Consumers: int(queue.GetConsumers()), Version: queue.GetVersion(),
-		Deliverable: int(queue.GetDeliverable()), Warnings: queue.GetWarnings(), Details: queue,
-		OpensAt: fromMillis(queue.GetHealth().GetOpensAtMs()),
-	}, err
+		Name:        queue.GetName(),
+		Scheduled:   int(counts.GetScheduled()),
+		Ready:       int(counts.GetReady()),
+		Leased:      int(counts.GetLeased()),
+		Failed:      int(counts.GetFailed()),
+		Deliverable: int(queue.GetDeliverable()),
+		Consumers:   int(queue.GetConsumers()),
+		Version:     queue.GetVersion(),
+		OpensAt:     fromMillis(queue.GetHealth().GetOpensAtMs()),
+		Warnings:    queue.GetWarnings(),
+		Details:     queue,
+	}
 }

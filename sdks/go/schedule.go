@@ -87,12 +87,78 @@ func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
 	return err
 }
 
-// Firing is the result of [Schedule.Trigger].
+// ScheduleInfo is a snapshot of a schedule.
+type ScheduleInfo struct {
+	// Name is the name of the schedule.
+	Name string
+	// Version is the highest version that the schedule was declared with.
+	Version uint32
+	// Paused is true if the schedule does not fire until it is resumed.
+	Paused bool
+	// NextDueAt is the next due time. It is zero if the schedule is paused or finished.
+	NextDueAt time.Time
+	// Fired is the number of times that the schedule has fired.
+	Fired int
+	// FiringsLeft is the number of firings until the schedule finishes, or nil if their number is not limited.
+	FiringsLeft *uint32
+	// Warnings describes problems that keep the schedule from working.
+	Warnings []string
+	// Definition is the definition as the server stores it, which can use features that [ScheduleDefinition] lacks.
+	Definition *pb.ScheduleDefinition
+	// History lists the last 20 firings, oldest first. It is empty in the results of [Client.Schedules].
+	History []Firing
+}
+
+// Describe returns the schedule's definition, status and recent firings. It returns [ErrNotFound] if the schedule does
+// not exist.
+func (s *Schedule) Describe(ctx context.Context) (ScheduleInfo, error) {
+	response, err := pb.NewSchedulesClient(s.client.caller(readOnly)).DescribeSchedule(ctx,
+		&pb.DescribeScheduleRequest{Schedule: s.name})
+	info := scheduleInfoFrom(response.GetSchedule())
+	for _, firing := range response.GetHistory() {
+		info.History = append(info.History, firingFrom(firing))
+	}
+	return info, err
+}
+
+func scheduleInfoFrom(schedule *pb.Schedule) ScheduleInfo {
+	if schedule == nil {
+		return ScheduleInfo{}
+	}
+	return ScheduleInfo{
+		Name:        schedule.Name,
+		Version:     schedule.Version,
+		Paused:      schedule.Paused,
+		NextDueAt:   fromMillis(schedule.NextDueAtMs),
+		Fired:       int(schedule.Fired),
+		FiringsLeft: schedule.FiringsLeft,
+		Warnings:    schedule.Warnings,
+		Definition:  schedule.Definition,
+	}
+}
+
+// Firing is the record of one run of a schedule.
 type Firing struct {
-	// Outcome is "stored", "duplicate", "unroutable" or "rejected".
+	// DueAt is the due time. It is zero for [Schedule.Trigger].
+	DueAt time.Time
+	// FiredAt is the time at which the server processed the firing.
+	FiredAt time.Time
+	// Outcome is "stored", "duplicate", "unroutable", "rejected", "skipped" (the due time was missed) or "overlapped".
 	Outcome string
 	// Error explains why the message was not stored.
 	Error string
+	// Sequences lists the sequence numbers of the stored messages.
+	Sequences []uint64
+}
+
+func firingFrom(firing *pb.Firing) Firing {
+	return Firing{
+		DueAt:     fromMillis(firing.GetDueAtMs()),
+		FiredAt:   fromMillis(firing.GetFiredAtMs()),
+		Outcome:   enumName(firing.GetOutcome(), "FIRING_OUTCOME_"),
+		Error:     firing.GetError(),
+		Sequences: firing.GetSequences(),
+	}
 }
 
 // Trigger publishes the schedule's message now. Check the firing's outcome. The call is not idempotent, so a lost
@@ -100,8 +166,7 @@ type Firing struct {
 func (s *Schedule) Trigger(ctx context.Context) (Firing, error) {
 	response, err := pb.NewSchedulesClient(s.client.caller(atMostOnce)).TriggerSchedule(ctx,
 		&pb.TriggerScheduleRequest{Schedule: s.name})
-	firing := response.GetFiring()
-	return Firing{enumName(firing.GetOutcome(), "FIRING_OUTCOME_"), firing.GetError()}, err
+	return firingFrom(response.GetFiring()), err
 }
 
 // Pause stops the schedule from firing. It returns [ErrNotFound] if the schedule does not exist.
