@@ -1,6 +1,8 @@
 // Package dwelltest runs a real Dwell server with a manual clock, for tests.
 //
-// It starts `dwell test-server` from the DWELL_BINARY environment variable, or else from the PATH.
+// [Server.Advance] moves the clock, and runs the application's workers and outbox until nothing is due.
+//
+// The package starts `dwell test-server` from the DWELL_BINARY environment variable, or else from the PATH.
 package dwelltest
 
 import (
@@ -50,8 +52,7 @@ func Start(t testing.TB, options *Options) *Server {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
-	server := exec.CommandContext(ctx, cmp.Or(os.Getenv("DWELL_BINARY"), "dwell"), args...)
-	server.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DWELL_") })
+	server := dwellCommand(ctx, args...)
 	// An interrupt lets the server delete its data.
 	server.Cancel = func() error { return server.Process.Signal(os.Interrupt) }
 	server.WaitDelay = 30 * time.Second
@@ -79,6 +80,13 @@ func Start(t testing.TB, options *Options) *Server {
 	err = server.Wait()
 	t.Fatalf("dwelltest: %v exited before it was ready (%v): %s", server, err, &log)
 	return nil
+}
+
+// dwellCommand returns a command that does not inherit the DWELL_* variables, which may point to a real cluster.
+func dwellCommand(ctx context.Context, args ...string) *exec.Cmd {
+	command := exec.CommandContext(ctx, cmp.Or(os.Getenv("DWELL_BINARY"), "dwell"), args...)
+	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DWELL_") })
+	return command
 }
 
 // startWatchdog stops the server if the test process dies without running its cleanups, for example on a timeout. The
@@ -134,30 +142,10 @@ func (s *Server) Namespace(t testing.TB) *Server {
 	return child
 }
 
-// Advance lets time pass, and returns once everything due has been released. It does not wait for workers.
-//
-// Schedules fire at each due time on the way, and messages, leases and deduplication windows expire in order.
-func (s *Server) Advance(d time.Duration) {
-	s.t.Helper()
-	s.advance(d)
-}
-
 // Now returns the time on the server's clock. Base absolute times on it instead of on [time.Now].
 func (s *Server) Now() time.Time {
 	s.t.Helper()
-	return s.advance(0)
-}
-
-func (s *Server) advance(d time.Duration) time.Time {
-	s.t.Helper()
-	// An advance takes one log entry per due time, which can exceed the timeout of the shared client.
-	config := s.Config
-	config.Timeout = 10 * time.Minute
-	client, err := dwell.Connect(config)
-	check(s.t, err)
-	defer client.Close()
-	response, err := pb.NewTimeClient(client.Conn()).AdvanceClock(s.t.Context(),
-		&pb.AdvanceClockRequest{DurationMs: (d + time.Millisecond - 1).Milliseconds()})
+	response, err := pb.NewTimeClient(s.Client.Conn()).AdvanceClock(s.t.Context(), &pb.AdvanceClockRequest{})
 	check(s.t, err)
 	return time.UnixMilli(response.ClusterTimeMs)
 }
