@@ -108,6 +108,7 @@ func (a arguments) publishOptions() (list []dwell.PublishOption) {
 	}
 	option(&list, a, "id", func(id dwell.ID) dwell.PublishOption { return id })
 	option(&list, a, "ttl", inSeconds(dwell.TTL))
+	option(&list, a, "expires_at", func(ms int64) dwell.PublishOption { return dwell.ExpiresAt(time.UnixMilli(ms)) })
 	option(&list, a, "headers", dwell.Headers)
 	option(&list, a, "priority", dwell.Priority)
 	option(&list, a, "content_type", dwell.ContentType)

@@ -83,9 +83,21 @@ func mutation(m dwell.Mutation, err error) (any, error) {
 
 func (a arguments) selection() dwell.Selection {
 	return dwell.Selection{
-		Filter: dwell.Filter{Headers: take[map[string]string](a, "headers"), State: dwell.State(a.text("state"))},
+		Filter: a.filter(),
 		All:    take[bool](a, "all"), DryRun: take[bool](a, "dry_run"),
 	}
+}
+
+func (a arguments) filter() dwell.Filter {
+	return dwell.Filter{Headers: take[map[string]string](a, "headers"), State: dwell.State(a.text("state"))}
+}
+
+func (a arguments) searchOptions() *dwell.SearchOptions {
+	return &dwell.SearchOptions{Filter: a.filter(), Limit: take[uint32](a, "limit")}
+}
+
+func searchResult(r dwell.SearchResult, err error) (any, error) {
+	return object{"matched": r.Matched, "counts": r.Counts, "queues_denied": r.QueuesDenied, "messages": stored(r.Messages)}, err
 }
 
 func progress(p dwell.Progress, err error) (any, error) {

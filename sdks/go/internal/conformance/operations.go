@@ -54,11 +54,20 @@ func (r *runner) do(a arguments) (any, error) {
 		return r.consumer(ctx, load[*dwell.Consumer](&r.named, a.text(kind)), method, as, a)
 	case "message":
 		return nil, settle(ctx, load[*dwell.Message](&r.named, a.text(kind)), method, a)
+	case "outbox":
+		return outbox(ctx, method, a)
 	}
 	client := load[*dwell.Client](&r.clients, clientName)
 	switch kind {
 	case "close":
 		return nil, client.Close()
+	case "client":
+		return clientCall(ctx, client, method, a)
+	case "calendar":
+		return calendar(ctx, client.Calendar(a.text(kind)), method, a)
+	case "job":
+		p, err := client.Queue(a.text("queue")).PublishJob(ctx, a.job(), a.publishOptions()...)
+		return r.published(p, as), err
 	case "queue":
 		return r.queue(ctx, client.Queue(a.text(kind)), method, as, a)
 	case "exchange":
@@ -70,7 +79,7 @@ func (r *runner) do(a arguments) (any, error) {
 	case "user":
 		return nil, user(ctx, pb.NewUsersClient(client.Conn()), a.text(kind), method, a)
 	case "worker":
-		return nil, r.worker(ctx, client, a.text(kind), method, a)
+		return r.worker(ctx, client, a.text(kind), method, a)
 	}
 	return nil, unsupported(operation)
 }
@@ -90,7 +99,9 @@ func (r *runner) queue(ctx context.Context, q *dwell.Queue, method, as string, a
 		return q.Delete(ctx)
 	case "describe":
 		info, err := q.Describe(ctx)
-		return object{"scheduled": info.Scheduled, "ready": info.Ready, "leased": info.Leased, "failed": info.Failed}, err
+		return queueInfo(info), err
+	case "search":
+		return searchResult(q.Search(ctx, a.searchOptions()))
 	case "publish":
 		p, err := q.Publish(ctx, decodeBody(a.text("body")), a.publishOptions()...)
 		return r.published(p, as), err
@@ -188,10 +199,16 @@ func settle(ctx context.Context, m *dwell.Message, method string, a arguments) e
 func schedule(ctx context.Context, s *dwell.Schedule, method string, a arguments) (any, error) {
 	switch method {
 	case "declare":
+		// Read first, because the publish options have an argument with the same name.
+		calendar := a.text("calendar")
 		return nil, s.Declare(ctx, dwell.ScheduleDefinition{
 			Cron: a.text("cron"), TimeZone: a.text("time_zone"), Every: a.duration("every"), Queue: a.text("to"),
 			Body: decodeBody(a.text("body")), Version: take[uint32](a, "version"), Options: a.publishOptions(),
+			Calendar: calendar,
 		})
+	case "describe":
+		info, err := s.Describe(ctx)
+		return scheduleInfo(info), err
 	case "pause":
 		return nil, s.Pause(ctx)
 	case "resume":
@@ -218,41 +235,4 @@ func user(ctx context.Context, users pb.UsersClient, name, method string, a argu
 		err = unsupported(method)
 	}
 	return err
-}
-
-// RuntimeError is the error type that the scenarios expect from a failing handler.
-type RuntimeError string
-
-func (e RuntimeError) Error() string { return string(e) }
-
-func (r *runner) worker(ctx context.Context, client *dwell.Client, name, method string, a arguments) error {
-	if method == "stop" {
-		load[context.CancelFunc](&r.named, name)()
-		return nil
-	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	r.named.Store(name, stop)
-	q, verdicts := client.Queue(a.text("queue")), take[map[string]arguments](a, "verdicts")
-	return q.Work(ctx, func(ctx context.Context, m *dwell.Message) error {
-		switch v := maps.Clone(verdicts[string(m.Body)]); {
-		case v["fail"] != nil:
-			return RuntimeError(v.text("fail"))
-		case v["reject"] != nil:
-			return dwell.Reject(errors.New(v.text("reject")))
-		case string(v["retry"]) == "null":
-			return errors.New("retry")
-		case v["retry"] != nil:
-			return dwell.RetryAfter(v.duration("retry"), nil)
-		case v["snooze"] != nil:
-			return dwell.Snooze(v.duration("snooze"))
-		case v["until_requeued"] != nil:
-			for count := take[uint64](v, "until_requeued"); ; {
-				if info, err := q.Describe(ctx); err != nil || info.Details.Totals.Requeued >= count {
-					return err
-				}
-			}
-		}
-		return nil
-	}, &dwell.WorkerOptions{Name: name})
 }
