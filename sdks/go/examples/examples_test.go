@@ -1,4 +1,4 @@
-// The examples have their own module to keep the Standard Webhooks library out of the SDK's dependencies.
+// The examples have their own module to keep pgx and the Standard Webhooks library out of the SDK's dependencies.
 package examples
 
 import (
