@@ -15,6 +15,7 @@ const readmeHarness = `package main
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"os"
@@ -66,7 +67,7 @@ func TestReadmeExamples(t *testing.T) {
 			files["main.go"] = code
 		case strings.HasPrefix(code, "func Test"):
 			files["main_test.go"] += code
-		case strings.HasPrefix(code, "type "):
+		case strings.HasPrefix(code, "type "), strings.HasPrefix(code, "func "):
 			files["main_test.go"] += code
 			examples--
 		default:
