@@ -8,6 +8,8 @@ use crate::output::render::{handle_text, value_name};
 use crate::time::format_time_ms;
 
 /// Describes the result of publishing one message.
+///
+/// Only `original_state` marks a duplicate. The field `duplicate` is also set if the client has retried its own request.
 pub fn describe(published: &Published, due_at_ms: Option<i64>) -> String {
     if let Some(conflict) = published.conflict {
         // Each queue resolves the conflict on its own.
@@ -28,7 +30,6 @@ pub fn describe(published: &Published, due_at_ms: Option<i64>) -> String {
         Some(original_state) => {
             format!("skipped duplicate: {handles} has the same dedupe ID and {}", state_text(original_state))
         }
-        None if published.duplicate => format!("already published as {handles}{when}"),
         None => format!("published {handles}{when}"),
     }
 }
@@ -72,14 +73,14 @@ pub fn to_json(outcome: &PublishOutcome, due_at_ms: Option<i64>) -> Value {
     let additional = published.additional.iter().map(|copy| {
         json_fields! {
             copy.handle => queue, sequence;
-            "duplicate": copy.duplicate,
+            "duplicate": copy.original_state.is_some(),
             "conflict": copy.conflict.map(conflict_json),
         }
     });
     json_fields! {
         published.handle => namespace, queue, sequence;
         "outcome": if matches!(outcome, PublishOutcome::Duplicate(_)) { "duplicate" } else { "stored" },
-        "duplicate": published.duplicate,
+        "duplicate": published.original_state.is_some(),
         "original_state": published.original_state.map(value_name),
         "due_at_ms": due_at_ms,
         "conflict": published.conflict.map(conflict_json),
@@ -98,6 +99,21 @@ mod tests {
         let expected = "replaced the waiting message with n/q/7, due 1970-01-01T00:00:01.000Z (limited by --max-wait)";
         assert_eq!(conflict_text(&handle, conflict), expected);
         assert_eq!(conflict_json(conflict), json!({ "outcome": "replaced", "due_at_ms": 1000, "capped": true }));
+    }
+
+    #[test]
+    fn a_message_that_the_client_sent_twice_is_not_a_duplicate() {
+        let result = dwell_proto::v1::PublishResult {
+            outcome: dwell_proto::v1::PublishOutcome::Stored.into(),
+            handle: Some(Handle { namespace: "n".into(), queue: "q".into(), sequence: 7 }),
+            duplicate: true,
+            ..Default::default()
+        };
+        let outcome = PublishOutcome::from(result);
+        let PublishOutcome::Stored(published) = &outcome else { panic!("{outcome:?}") };
+
+        assert_eq!(describe(published, None), "published n/q/7");
+        assert_eq!(to_json(&outcome, None)["duplicate"], false);
     }
 
     #[test]
