@@ -41,8 +41,8 @@ fn log_missing_feature(peer: &Peer) {
         tracing::info!(
             from = peer.address.map(tracing::field::display),
             times,
-            "refused a client that asked for AMQP 1.0, because this build lacks the `amqp1` feature; use a release \
-             package, or build with `make full`"
+            "refused a client that asked for AMQP 1.0, because this build lacks the `amqp1` feature; build with \
+             `make full`"
         );
     }
 }

@@ -2,10 +2,7 @@
 
 /// A command whose Cargo feature is disabled.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "`dwell {command}` needs the `{feature}` feature, which this build lacks; use a release package, or build with \
-     `make full`"
-)]
+#[error("`dwell {command}` needs the `{feature}` feature, which this build lacks; build with `make full`")]
 pub struct MissingFeature {
     pub command: &'static str,
     pub feature: &'static str,

@@ -31,8 +31,5 @@ fn with_pusher(extensions: Extensions, config: &Config) -> anyhow::Result<Extens
 
 #[cfg(not(feature = "push"))]
 fn with_pusher(_: Extensions, _: &Config) -> anyhow::Result<Extensions> {
-    anyhow::bail!(
-        "`push_allow` needs the `push` feature, which this build lacks; use a release package, or build with \
-         `make full`"
-    )
+    anyhow::bail!("`push_allow` needs the `push` feature, which this build lacks; build with `make full`")
 }

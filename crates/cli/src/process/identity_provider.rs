@@ -15,8 +15,7 @@ pub fn open(config: &Config) -> anyhow::Result<Option<Arc<dyn IdentityProvider>>
 pub fn open(config: &Config) -> anyhow::Result<Option<Arc<dyn IdentityProvider>>> {
     anyhow::ensure!(
         config.oidc_issuer.is_none(),
-        "`oidc_issuer` needs the `oidc` feature, which this build lacks; use a release package, or build with \
-         `make full`"
+        "`oidc_issuer` needs the `oidc` feature, which this build lacks; build with `make full`"
     );
     Ok(None)
 }

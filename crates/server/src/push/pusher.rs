@@ -60,7 +60,7 @@ pub struct PushTask {
 pub struct NoPusher;
 
 const DISABLED: &str = "push is disabled on this server; list the destination in `push_allow` on every node, which \
-    needs a build with the `push` feature";
+    needs a build with the `push` feature, such as that of `make full`";
 
 impl Pusher for NoPusher {
     fn check<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Result<(), UrlProblem>> {
