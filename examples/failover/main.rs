@@ -3,6 +3,7 @@
 //! Exits with an error if a guarantee is violated. Timings depend on the machine and do not affect the exit status.
 
 mod ledger;
+mod load;
 mod report;
 mod clients;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clients::QUEUE;
 use crate::ledger::{Ledger, Totals, now};
+use crate::load::{CpuTimes, Load};
 
 const MESSAGES: u32 = 6_000;
 const PRODUCERS: u32 = 3;
@@ -46,13 +48,13 @@ async fn main() -> anyhow::Result<ExitCode> {
     let mut terminate = signal(SignalKind::terminate())?;
     // Every way out of this function drops the cluster, which kills the servers, and then deletes their data.
     let directory = TempDir::with_prefix("dwell-failover-")?;
-    let totals = tokio::select! {
+    let (totals, load) = tokio::select! {
         biased;
         _ = interrupt.recv() => return Ok(ExitCode::from(130)),
         _ = terminate.recv() => return Ok(ExitCode::from(143)),
-        totals = run(&binary, directory.path()) => totals?,
+        results = run(&binary, directory.path()) => results?,
     };
-    println!("\n{}", report::text(&totals));
+    println!("\n{}", report::text(&totals, load));
     if !report::guarantees_hold(&totals) {
         return Ok(ExitCode::FAILURE);
     }
@@ -76,7 +78,7 @@ fn server_binary() -> anyhow::Result<PathBuf> {
     })
 }
 
-async fn run(binary: &Path, directory: &Path) -> anyhow::Result<Totals> {
+async fn run(binary: &Path, directory: &Path) -> anyhow::Result<(Totals, Load)> {
     // Long election timeouts keep a busy machine from causing elections. The followers still replace a killed leader at
     // once, because its connections close.
     let options = LocalClusterOptions::new(binary, 3, directory)
@@ -96,6 +98,7 @@ async fn run(binary: &Path, directory: &Path) -> anyhow::Result<Totals> {
         consumers.spawn(clients::consume(consumer, ledger.clone(), stop.subscribe()));
     }
     let started = Instant::now();
+    let cpu_at_start = CpuTimes::read();
     for _ in 0..PRODUCERS {
         let messages = MESSAGES / PRODUCERS;
         producers.spawn(clients::produce(client.clone(), ledger.clone(), messages, PUBLISH_FOR / messages, DELAY_MAX));
@@ -106,12 +109,13 @@ async fn run(binary: &Path, directory: &Path) -> anyhow::Result<Totals> {
         produced?;
     }
     wait_until_empty(&client).await?;
+    let load = Load::between(cpu_at_start, CpuTimes::read());
     log(started, "the queue is empty");
     stop.send_replace(true);
     for consumed in consumers.join_all().await {
         consumed?;
     }
-    Ok(ledger.totals(killed_at))
+    Ok((ledger.totals(killed_at), load))
 }
 
 /// Kills and restarts the leader, and recalls messages before and after the kill. Returns the time of the kill.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::ledger::Totals;
+use crate::load::Load;
 
 /// The timings to expect on an idle machine with two cores.
 const LATENESS_P99: Duration = Duration::from_millis(50);
@@ -24,7 +25,17 @@ pub fn guarantees_hold(totals: &Totals) -> bool {
     guarantees(totals).iter().all(|(_, _, violations)| *violations == 0)
 }
 
-pub fn text(totals: &Totals) -> String {
+/// Judges a timing. A slow one says something about Dwell only if nothing else competed for the machine.
+fn timing_verdict(measured: Duration, expected: Duration, load: Load) -> String {
+    match load {
+        _ if measured <= expected => format!("within the {expected:?} target"),
+        Load::Idle => format!("above the {expected:?} target"),
+        Load::Busy(percent) => format!("not rated: the machine is busy (other programs used {percent}% of its CPU)"),
+        Load::Unknown => "not rated: the machine may be busy".to_owned(),
+    }
+}
+
+pub fn text(totals: &Totals, load: Load) -> String {
     let mut text = String::new();
     let mut row =
         |name: &str, measured: String, verdict: &str| text += &format!("  {name:<40}{measured:>13}  {verdict}\n");
@@ -37,8 +48,7 @@ pub fn text(totals: &Totals) -> String {
         ("Longest gap between confirms", totals.confirm_gap_max, CONFIRM_GAP),
     ];
     for (name, measured, expected) in timings {
-        let verdict = if measured <= expected { "within" } else { "above" };
-        row(name, format!("{:.1} ms", measured.as_secs_f64() * 1000.0), &format!("{verdict} the {expected:?} target"));
+        row(name, format!("{:.1} ms", measured.as_secs_f64() * 1000.0), &timing_verdict(measured, expected, load));
     }
     let Totals { interrupted, redelivered, .. } = totals;
     text + &format!("  Acknowledgements that the kill interrupted: {interrupted}; redeliveries: {redelivered}\n")

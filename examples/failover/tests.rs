@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::ledger::{Ledger, Totals};
+use crate::load::{CpuTimes, Load};
 use crate::report::{guarantees_hold, text};
 
 const KILLED_AT: Duration = Duration::from_secs(100);
@@ -24,7 +25,7 @@ fn deliver(ledger: &Ledger, token: u64, at_ms: u64) {
 }
 
 fn assert_only_violation(totals: &Totals, guarantee: &str) {
-    let text = text(totals);
+    let text = text(totals, Load::Idle);
     let violated: Vec<_> = text.lines().filter(|line| line.ends_with("VIOLATED")).collect();
     assert!(violated.len() == 1 && violated[0].contains(guarantee), "{text}");
     assert!(!guarantees_hold(totals));
@@ -67,7 +68,7 @@ fn redeliveries_and_slowness_are_reported_but_violate_nothing() {
     });
     assert!(guarantees_hold(&totals));
     assert_eq!((totals.interrupted, totals.redelivered), (1, 1));
-    let text = text(&totals);
+    let text = text(&totals, Load::Idle);
     assert!(text.contains("51.0 ms  above") && text.lines().all(|line| line.len() <= 80), "{text}");
 }
 
@@ -85,4 +86,15 @@ fn timings_cover_all_messages_except_lateness_during_the_failover() {
     add(ms(400), KILLED_AT + ms(999), ms(5000));
     let totals = ledger.totals(KILLED_AT);
     assert_eq!((totals.lateness_p99, totals.confirm_gap_max), (ms(99), ms(300)));
+}
+
+#[test]
+fn a_slow_timing_is_a_miss_only_on_an_idle_machine() {
+    let totals = totals_after(|ledger| deliver(ledger, 1, 2000));
+    let start = Some(CpuTimes { total: 1000, used: 500, own: 10 });
+    let report = |used| text(&totals, Load::between(start, Some(CpuTimes { total: 2000, used, own: 810 })));
+
+    assert!(report(1350).contains("above the 50ms target"), "{}", report(1350));
+    assert!(report(1500).contains("the machine is busy (other programs used 20%"), "{}", report(1500));
+    assert!(!report(1500).contains("above") && !text(&totals, Load::Unknown).contains("above"));
 }
