@@ -16,7 +16,7 @@ import org.springframework.stereotype.Component;
 @Component
 @Retryable(includes = {AmqpException.class, CompletionException.class}, maxRetries = 30)
 public class OrderTimeouts {
-  static final String QUEUE = "order-timeouts";
+  static final String QUEUE = "unpaid-orders";
 
   private final RabbitAmqpTemplate rabbit;
 
