@@ -68,4 +68,4 @@ pub use records::{Backup, Base, Chunk, Claim, GroupStatus, Position, Segment};
 pub use repository::Repository;
 pub use restore_progress::RestoreProgress;
 pub use segments::PendingSegment;
-pub use verify::Verified;
+pub use verify::{ChunkOwner, Verified};

@@ -17,7 +17,7 @@ use crate::names;
 use crate::objects::{Objects, Transferred, optional};
 use crate::plan::{self, Plan, Target};
 use crate::records::{Backup, Claim, Descriptor};
-use crate::verify::{self, Verified};
+use crate::verify::{self, ChunkOwner, Verified};
 
 /// Any number of backups, and at most one cluster's archive. A failed request is retried for up to 15 seconds.
 #[derive(Debug, Clone)]
@@ -119,9 +119,9 @@ impl Repository {
     pub async fn verify<E: Display>(
         &self,
         backup_id: Option<&str>,
-        check_chunk: impl Fn(&Bytes) -> std::result::Result<(), E> + Sync,
+        check_chunk: impl Fn(ChunkOwner, &Bytes) -> std::result::Result<(), E> + Sync,
     ) -> Result<Verified> {
-        let check = |chunk: &Bytes| check_chunk(chunk).err().map(|error| error.to_string());
+        let check = |owner, chunk: &Bytes| check_chunk(owner, chunk).err().map(|error| error.to_string());
         verify::verify(&self.objects, backup_id, &check).await
     }
 

@@ -30,7 +30,7 @@ async fn directory() -> (Repository, tempfile::TempDir) {
 }
 
 /// Accepts every chunk, because those of these tests are not rows.
-fn any_chunk(_: &Bytes) -> std::result::Result<(), std::convert::Infallible> {
+fn any_chunk(_: ChunkOwner, _: &Bytes) -> std::result::Result<(), std::convert::Infallible> {
     Ok(())
 }
 

@@ -24,8 +24,17 @@ pub struct Verified {
     pub bytes: u64,
 }
 
+/// The part of a repository that a chunk belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChunkOwner {
+    /// A backup.
+    Backup,
+    /// A base of the archive.
+    Archive,
+}
+
 /// A function that returns why an intact chunk cannot be restored, if it cannot.
-type ChunkCheck<'a> = &'a (dyn Fn(&Bytes) -> Option<String> + Sync);
+type ChunkCheck<'a> = &'a (dyn Fn(ChunkOwner, &Bytes) -> Option<String> + Sync);
 
 pub(crate) async fn verify(objects: &Objects, backup_id: Option<&str>, check: ChunkCheck<'_>) -> Result<Verified> {
     let backups = match backup_id {
@@ -39,7 +48,7 @@ pub(crate) async fn verify(objects: &Objects, backup_id: Option<&str>, check: Ch
         used.extend(backup.bases.iter().flat_map(|base| chunks::used_by(names::BACKUPS, base)));
         verified.backups.push(backup.id);
     }
-    verified.check_chunks(objects, used, check).await?;
+    verified.check_chunks(objects, ChunkOwner::Backup, used, check).await?;
     if backup_id.is_none() {
         verified.check_archive(objects, check).await?;
     }
@@ -55,11 +64,17 @@ impl Verified {
         self.bytes += size_bytes as u64;
     }
 
-    async fn check_chunks(&mut self, objects: &Objects, names: BTreeSet<String>, check: ChunkCheck<'_>) -> Result<()> {
+    async fn check_chunks(
+        &mut self,
+        objects: &Objects,
+        owner: ChunkOwner,
+        names: BTreeSet<String>,
+        check: ChunkCheck<'_>,
+    ) -> Result<()> {
         let mut chunks = chunks::download(objects, names.iter().cloned().collect());
         for name in names {
             let chunk = chunks.try_next().await?.ok_or_else(|| objects.missing(&name))?;
-            if let Some(reason) = check(&chunk) {
+            if let Some(reason) = check(owner, &chunk) {
                 return Err(Error::Unusable { object: objects.location.url(&name), reason });
             }
             self.count(chunk.len());
@@ -161,7 +176,7 @@ impl Verified {
             }
             cursor.advance(segment)?;
         }
-        self.check_chunks(objects, used, check).await?;
+        self.check_chunks(objects, ChunkOwner::Archive, used, check).await?;
         Ok(in_gap)
     }
 }

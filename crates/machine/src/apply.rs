@@ -8,7 +8,7 @@ mod error;
 mod actor;
 mod budget;
 mod lease_handler;
-mod step;
+pub(crate) mod step;
 pub(crate) mod overlap;
 pub(crate) mod message;
 pub(crate) mod topology;

@@ -22,6 +22,7 @@
 //! | `routing` | matching messages against an exchange's bindings |
 //! | `state` | components with private state: timers, leases, consumers, queues, schedules and so on |
 //! | `apply` | command handlers, which coordinate the components |
+//! | `conversion` | converting the rows of a 0.3.0 backup |
 //! | `restore` | preparing restored data for a new cluster or namespace |
 //! | `query` | [`Machine`] and its queries |
 
@@ -43,11 +44,13 @@ mod recurrence;
 mod routing;
 mod state;
 mod apply;
+mod conversion;
 mod restore;
 mod query;
 
 pub use calendar::{Calendar, CalendarError, CoverageWarning, InvalidCalendar, WorkingDelay, ZonedCalendar};
 pub use command::*;
+pub use conversion::{Change, convert, table_for_conversion};
 pub use cron::describe_cron;
 pub use cron::dialect::{CronDialect, CronTranslation};
 pub use cron::error::CronError;

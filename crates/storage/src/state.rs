@@ -37,7 +37,9 @@ mod store;
 mod writer;
 
 pub use cache_probe::{CacheLoader, CacheMiss, CacheProbe, count_file_reads};
-pub use chunk::{CHUNK_BYTES_MAX, ChunkError, import_chunk, verify_chunk};
+pub use chunk::{
+    CHUNK_BYTES_MAX, ChunkError, import_chunk, import_convertible_chunk, is_convertible_chunk, verify_chunk,
+};
 pub use compaction_debt::CompactionDebt;
 pub use compaction_plan::CompactionPlan;
 pub use digest::Digester;

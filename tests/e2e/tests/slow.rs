@@ -7,6 +7,7 @@ mod bulk_recall;
 mod cancelled_calls;
 mod clocks;
 mod consumer_killed;
+mod conversion;
 mod corrupt_files;
 mod deleted_backlog;
 mod deployment_page;

@@ -11,8 +11,8 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use dwell_admin::backup::{Created, PROGRESS_INTERVAL};
 use dwell_admin::plural;
-use dwell_backup::{Backup, Key, Location, Repository, Retention};
-use dwell_storage::state::verify_chunk;
+use dwell_backup::{Backup, ChunkOwner, Key, Location, Repository, Retention};
+use dwell_storage::state::{is_convertible_chunk, verify_chunk};
 use serde_json::json;
 
 use self::restore::{RestoreArguments, open};
@@ -144,7 +144,11 @@ fn show_created(format: OutputFormat, created: &Created) -> anyhow::Result<()> {
 }
 
 async fn verify(format: OutputFormat, repository: &Repository, backup: Option<&str>) -> anyhow::Result<()> {
-    let mut verifying = std::pin::pin!(repository.verify(backup, verify_chunk));
+    let check_chunk = |owner, chunk: &_| match owner {
+        ChunkOwner::Backup if is_convertible_chunk(chunk) => Ok(()),
+        ChunkOwner::Backup | ChunkOwner::Archive => verify_chunk(chunk),
+    };
+    let mut verifying = std::pin::pin!(repository.verify(backup, check_chunk));
     let verified = loop {
         if let Ok(verified) = tokio::time::timeout(PROGRESS_INTERVAL, &mut verifying).await {
             break verified;

@@ -1,8 +1,8 @@
 //! Rebuilds a group's state from a base and the log entries that follow it, without Raft.
 
 use bytes::Bytes;
-use dwell_machine::{Batch, BatchError, Command, Machine, Stamp, StoreError};
-use dwell_storage::state::{ChunkError, StateError, StateStore, import_chunk};
+use dwell_machine::{Batch, BatchError, Change, Command, Machine, Stamp, StoreError, convert};
+use dwell_storage::state::{ChunkError, StateError, StateStore, import_chunk, import_convertible_chunk};
 use openraft::EntryPayload;
 
 use crate::raft::codec::{CodecError, decode_entry, encode_applied};
@@ -108,6 +108,17 @@ impl Replay {
         }
         import_chunk(&mut self.store, chunk)?;
         Ok(self.store.commit(&self.no_position)?)
+    }
+
+    /// Loads one chunk of a 0.3.0 backup. Call [`Replay::convert`] after the last.
+    pub fn import_convertible(&mut self, chunk: &Bytes) -> Result<(), ReplayError> {
+        import_convertible_chunk(&mut self.store, chunk)?;
+        Ok(self.store.commit(&self.no_position)?)
+    }
+
+    /// Converts the rows of a 0.3.0 backup, and returns what has changed its meaning.
+    pub fn convert(&mut self) -> Result<Vec<Change>, ReplayError> {
+        convert(&mut self.store, &mut |store| Ok(store.commit(&self.no_position)?))
     }
 
     /// Applies the next encoded log entry, unless the cursor has stopped.

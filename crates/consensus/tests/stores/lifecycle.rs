@@ -127,7 +127,7 @@ async fn an_accepted_loss_is_reported_across_restarts_until_its_mark_is_removed(
 async fn a_state_of_an_unsupported_format_is_refused_and_not_quarantined() {
     use dwell_machine::{COMMAND_FORMAT, NEXT_FORMAT, Store as _, Table};
 
-    for (format, message) in [(COMMAND_FORMAT - 1, "cannot be converted"), (NEXT_FORMAT, "use the newer version")] {
+    for (format, message) in [(COMMAND_FORMAT - 1, "dwell backup restore"), (NEXT_FORMAT, "use the newer version")] {
         let replica = Replica::new(OWNER).await;
         let mut state = replica.open(ALONE, &[]).await.state;
         let (_, key, meta) = replica.workload.stores[ENTRIES - 1].rows().find(|row| row.0 == Table::Meta).unwrap();

@@ -14,6 +14,9 @@ use super::kind::Command;
 /// upgrade, so raising it makes nodes refuse all existing data directories and peers.
 pub const COMMAND_FORMAT: u32 = 29;
 
+/// The format of 0.3.0. A backup in this format can be [converted](crate::convert), but nothing else can be read.
+pub const CONVERTIBLE_FORMAT: u32 = 28;
+
 /// A format that differs from [`COMMAND_FORMAT`] only in its number. Tests enable it to exercise rolling upgrades.
 pub const NEXT_FORMAT: u32 = COMMAND_FORMAT + 1;
 
@@ -37,6 +40,9 @@ impl UnsupportedFormat {
     fn remedy(&self) -> &'static str {
         if self.found > self.supported {
             "use the newer version that wrote the data"
+        } else if self.found == CONVERTIBLE_FORMAT {
+            "it is from Dwell 0.3.0, of which only a backup can be converted: run `dwell backup create` with 0.3.0, and \
+             then `dwell backup restore` with this version into empty data directories; see docs/operations/upgrades.md"
         } else {
             "older data cannot be converted, so use the version that wrote it, or create a new cluster"
         }

@@ -12,12 +12,12 @@ use dwell_consensus::maintenance::replay::{LogCursor, Replay, ReplayError};
 use dwell_consensus::raft::codec::CodecError;
 use dwell_consensus::runtime::blocking;
 use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
-use dwell_machine::{Machine, NamespaceRecord, StoreError, read_recovery_point_ms, rebootstrap};
+use dwell_machine::{Change, Machine, NamespaceRecord, StoreError, read_recovery_point_ms, rebootstrap};
 use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_proto::v1::PauseStatus;
 use dwell_storage::data_directory::replicas::ReplicaDirectories;
 use dwell_storage::data_directory::{DataDirectory, StageError, StagedStores};
-use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore};
+use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore, is_convertible_chunk};
 use futures::TryStreamExt as _;
 use siphasher::sip::SipHasher13;
 
@@ -101,6 +101,8 @@ pub struct Restored {
     pub users: Vec<String>,
     /// The recovery point of each namespace on this node, and what is overdue in it by this node's wall clock.
     pub paused: BTreeMap<String, PauseStatus>,
+    /// For each namespace that was converted from 0.3.0, what has changed its meaning.
+    pub converted: BTreeMap<String, Vec<Change>>,
 }
 
 /// The point to which a Raft group was restored, and its new members.
@@ -110,6 +112,8 @@ struct RestoredGroup {
     index: u64,
     recovery_point_ms: u64,
     voters: Members,
+    /// What has changed its meaning, if the group was converted from 0.3.0.
+    changes: Option<Vec<Change>>,
 }
 
 /// Executes `plan` in an unused data directory, making the node an initial member of a new cluster whose namespaces are
@@ -193,7 +197,7 @@ impl Stores {
         members: Members,
         progress: &RestoreProgress,
     ) -> Result<Restored, RestoreError> {
-        let mut system = self.restore_group(DEFAULT_GROUP, &plan.root, members.clone(), progress).await?;
+        let mut system = self.restore_group(DEFAULT_GROUP, &plan.root, &plan.target, members.clone(), progress).await?;
         let (namespaces, users) = self.read_system()?;
         if let Some(name) = omit.iter().find(|name| namespaces.iter().all(|record| record.namespace() != *name)) {
             return Err(RestoreError::CannotOmit(name.clone()));
@@ -241,7 +245,7 @@ impl Stores {
             placed.insert(record.name.clone(), voters.keys().copied().collect());
             groups.insert(
                 record.group_id,
-                self.restore_group(record.group_id, &part, voters, progress)
+                self.restore_group(record.group_id, &part, &plan.target, voters, progress)
                     .await
                     .map_err(|error| within(record, error))?,
             );
@@ -250,7 +254,9 @@ impl Stores {
         groups.insert(DEFAULT_GROUP, system);
         let cluster_id = new_cluster_id(plan.cluster_id, &groups);
         let paused = blocking::in_place(|| self.bootstrap(cluster_id, &groups))?;
-        Ok(Restored { cluster_id: ClusterId(cluster_id), recovery_point_ms, members, placed, omitted, users, paused })
+        let converted = groups.into_values().filter_map(|group| Some((group.name, group.changes?))).collect();
+        let cluster_id = ClusterId(cluster_id);
+        Ok(Restored { cluster_id, recovery_point_ms, members, placed, omitted, users, paused, converted })
     }
 
     /// Returns the namespaces other than `default` and the user names of the replayed system group.
@@ -266,10 +272,15 @@ impl Stores {
         &self,
         group_id: GroupId,
         plan: &GroupPlan,
+        target: &Target,
         voters: Members,
         progress: &RestoreProgress,
     ) -> Result<RestoredGroup, RestoreError> {
-        let (state, index) = replay(self.open(group_id)?, plan, progress).await?;
+        let mut replay = Replay::new(self.open(group_id)?, LogCursor::new(plan.base.position.index, plan.until_ms));
+        let changes = load_base(&mut replay, plan, target, progress).await?;
+        apply_log(&mut replay, plan, progress).await?;
+        let (state, index) = replay.finish();
+
         let recovery_point_ms = read_recovery_point_ms(&state, self.resources.newest_format(), plan.recovery_point_ms)?;
         if voters.contains_key(&self.node_id) {
             blocking::in_place(|| state.flush())?;
@@ -280,7 +291,7 @@ impl Stores {
         }
         // A backup of one namespace becomes `default`.
         let name = if group_id == DEFAULT_GROUP { DEFAULT_NAMESPACE } else { plan.base.namespace.as_str() };
-        Ok(RestoredGroup { name: name.to_owned(), index, recovery_point_ms, voters })
+        Ok(RestoredGroup { name: name.to_owned(), index, recovery_point_ms, voters, changes })
     }
 
     /// Durably turns each replayed store into the initial state of a group of the new cluster. Returns their statuses.
@@ -309,23 +320,36 @@ impl Stores {
     }
 }
 
-/// Loads the base into `state` and applies the log, while the plan's streams download ahead. Returns the store and
-/// the index of its last entry.
-async fn replay(
-    state: StateStore,
+/// Loads the base, while the plan's stream downloads ahead. If that is a 0.3.0 backup, converts it and returns the
+/// changes.
+async fn load_base(
+    replay: &mut Replay,
     plan: &GroupPlan,
+    target: &Target,
     progress: &RestoreProgress,
-) -> Result<(StateStore, u64), RestoreError> {
-    let mut replay = Replay::new(state, LogCursor::new(plan.base.position.index, plan.until_ms));
+) -> Result<Option<Vec<Change>>, RestoreError> {
+    // An archive cannot be converted, because its log would have to be applied under the rules of 0.3.0.
+    let is_backup = matches!(target, Target::Backup(_));
+    let mut needs_conversion = None;
+
     let mut chunks = progress.chunks(plan);
     while let Some(chunk) = chunks.try_next().await? {
-        blocking::in_place(|| replay.import(&chunk))?;
+        if *needs_conversion.get_or_insert_with(|| is_backup && is_convertible_chunk(&chunk)) {
+            blocking::in_place(|| replay.import_convertible(&chunk))?;
+        } else {
+            blocking::in_place(|| replay.import(&chunk))?;
+        }
     }
+
+    Ok((needs_conversion == Some(true)).then(|| blocking::in_place(|| replay.convert())).transpose()?)
+}
+
+async fn apply_log(replay: &mut Replay, plan: &GroupPlan, progress: &RestoreProgress) -> Result<(), RestoreError> {
     let mut segments = progress.entries(plan);
     while let Some(entries) = segments.try_next().await? {
         blocking::in_place(|| entries.into_iter().try_for_each(|entry| replay.apply(entry)))?;
     }
-    Ok(replay.finish())
+    Ok(())
 }
 
 fn new_cluster_id(old_cluster_id: u64, groups: &BTreeMap<GroupId, RestoredGroup>) -> u64 {
@@ -440,7 +464,8 @@ mod tests {
     #[test]
     fn the_cluster_id_depends_on_the_source_and_on_the_point_and_members_of_every_group() {
         let at = |client: &str| Members::from([(1, NodeAddress { peer: "a:1".into(), client: client.into() })]);
-        let group = RestoredGroup { name: String::new(), index: 5, recovery_point_ms: 100, voters: at("a:2") };
+        let group =
+            RestoredGroup { name: String::new(), index: 5, recovery_point_ms: 100, voters: at("a:2"), changes: None };
         let id = |source, second| new_cluster_id(source, &BTreeMap::from([(1, group.clone()), (2, second)]));
         let others = [
             id(8, group.clone()),

@@ -44,10 +44,7 @@ pub enum EnrolmentError {
     File(#[from] FileError),
     /// The file is intact, but another version of Dwell wrote it. Emptying the directory would remove a voter from a
     /// cluster that the node cannot join.
-    #[error(
-        "{} has format {}, but this version of Dwell supports format {}; keep the data, and go back to the version that \
-         wrote it or create a new cluster", path.display(), format.found, format.supported
-    )]
+    #[error("cannot use {}, which was left untouched: {format}", path.display())]
     Unsupported {
         /// The path of the file.
         path: PathBuf,

@@ -56,6 +56,13 @@ impl Seal {
     /// It is reported as corruption instead, which a node can recover from. For this to work, every format version must
     /// end the file with a checksum of the preceding bytes.
     pub fn open(&self, sealed: &Bytes) -> Result<Bytes, SealError> {
+        let (format, body) = self.open_any_format(sealed)?;
+        UnsupportedFormat::check(format, COMMAND_FORMAT)?;
+        Ok(body)
+    }
+
+    /// Like [`Seal::open`], but returns the number of the format instead of checking it.
+    pub fn open_any_format(&self, sealed: &Bytes) -> Result<(u32, Bytes), SealError> {
         let length = sealed.len();
         let body_start = MAGIC_BYTES + VERSION_BYTES;
         if length < body_start + CHECKSUM_BYTES {
@@ -70,8 +77,7 @@ impl Seal {
         if computed != stored {
             return Err(SealError::Checksum { computed, stored });
         }
-        UnsupportedFormat::check(big_endian(&sealed[MAGIC_BYTES..body_start]), COMMAND_FORMAT)?;
-        Ok(sealed.slice(body_start..body_end))
+        Ok((big_endian(&sealed[MAGIC_BYTES..body_start]), sealed.slice(body_start..body_end)))
     }
 }
 

@@ -7,7 +7,7 @@
 //! by a hash of the key, and inserting or deleting a row changes only the chunks near it.
 
 use bytes::{Buf, Bytes};
-use dwell_machine::{Store, StoreError, Table};
+use dwell_machine::{CONVERTIBLE_FORMAT, Store, StoreError, Table, UnsupportedFormat, table_for_conversion};
 use prost::encoding::{decode_varint, encode_varint};
 use twox_hash::XxHash3_64;
 
@@ -114,10 +114,29 @@ pub fn verify_chunk(chunk: &Bytes) -> Result<(), ChunkError> {
 /// # Errors
 /// Fails if the chunk cannot be decoded. The store may then have some of its rows, and must be discarded.
 pub fn import_chunk(store: &mut impl Store, chunk: &Bytes) -> Result<(), ChunkError> {
-    let mut rows = SEAL.open(chunk)?;
+    let table_of = |tag| Table::ALL.into_iter().find(|table| *table as u8 == tag);
+    import_rows(store, SEAL.open(chunk)?, table_of)
+}
+
+/// Returns whether a chunk is intact and has the [format of 0.3.0](CONVERTIBLE_FORMAT).
+pub fn is_convertible_chunk(chunk: &Bytes) -> bool {
+    SEAL.open_any_format(chunk).is_ok_and(|(format, _)| format == CONVERTIBLE_FORMAT)
+}
+
+/// Like [`import_chunk`], for a [convertible](is_convertible_chunk) chunk. After the last one, the store must be
+/// [converted](dwell_machine::convert).
+pub fn import_convertible_chunk(store: &mut impl Store, chunk: &Bytes) -> Result<(), ChunkError> {
+    let (format, rows) = SEAL.open_any_format(chunk)?;
+    if format != CONVERTIBLE_FORMAT {
+        return Err(SealError::from(UnsupportedFormat { found: format, supported: CONVERTIBLE_FORMAT }).into());
+    }
+    import_rows(store, rows, table_for_conversion)
+}
+
+fn import_rows(store: &mut impl Store, mut rows: Bytes, table_of: fn(u8) -> Option<Table>) -> Result<(), ChunkError> {
     while rows.has_remaining() {
         let tag = rows.get_u8();
-        let table = Table::ALL.into_iter().find(|table| *table as u8 == tag).ok_or(ChunkError::UnknownTable(tag))?;
+        let table = table_of(tag).ok_or(ChunkError::UnknownTable(tag))?;
         let key = take_field(&mut rows)?;
         let value = take_field(&mut rows)?;
         if !table.is_written_once() {

@@ -232,7 +232,7 @@ async fn a_copy_that_runs_beside_the_original_writes_to_no_namespace() {
     assert_eq!(ranges_of(archive.path(), "shop").await, 1);
     assert!(is_forked(&other).await && !is_forked(&writer).await);
     let repository = Repository::open(&archive.path().to_str().unwrap().parse().unwrap(), None).await.unwrap();
-    repository.verify(None, |_| Ok::<_, Infallible>(())).await.unwrap();
+    repository.verify(None, |_, _| Ok::<_, Infallible>(())).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

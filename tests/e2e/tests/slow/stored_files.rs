@@ -9,7 +9,7 @@ use dwell_test_support::environment::{READY_TIMEOUT, until};
 use dwell_test_support::golden;
 
 use crate::command_line::Shell;
-use crate::slow::backup::{Fresh, backup, create};
+use crate::slow::backup::{Fresh, create};
 
 const FILE: &str = "node.tar.gz";
 
@@ -18,13 +18,13 @@ fn bodies() -> [String; 2] {
     ["x".repeat(100_000), "logged".to_owned()]
 }
 
-fn directory_of(node: &Fresh) -> PathBuf {
+pub fn directory_of(node: &Fresh) -> PathBuf {
     let directory = node.cluster.nodes()[0].data_directory().parent().unwrap().to_owned();
     std::fs::create_dir_all(&directory).unwrap();
     directory
 }
 
-fn tar(file: &str, directory: &Path, arguments: &[&str]) {
+pub fn tar(file: &str, directory: &Path, arguments: &[&str]) {
     let file = golden::path(file);
     let status = Command::new("tar").current_dir(directory).arg("-zf").arg(file).args(arguments).status();
     assert!(status.unwrap().success());
@@ -77,16 +77,5 @@ async fn a_recorded_data_directory_backup_and_archive_keep_their_messages() {
         let restored = Fresh::new(1);
         restored.restore(&directory.join(repository), 1).await.unwrap();
         start_and_check(&restored).await;
-    }
-}
-
-#[tokio::test]
-async fn a_backup_that_cannot_be_restored_does_not_verify() {
-    let directory = tempfile::tempdir().unwrap();
-    tar("backup-0.3.0.tar.gz", directory.path(), &["-x", "--no-same-owner"]);
-    let verified = backup(&["verify", directory.path().to_str().unwrap()]).await;
-    let restored = Fresh::new(1).restore(directory.path(), 1).await;
-    for error in [verified.unwrap_err(), restored.unwrap_err()] {
-        assert!(error.contains("format 28"), "{error}");
     }
 }

@@ -75,6 +75,10 @@ pub async fn run(global: &GlobalArguments, arguments: RestoreArguments, key_file
         output::notice(global.output, &format!("these namespaces of the original cluster were not restored: {names}"));
     }
     show(global.output, &plan.target, &restored, &config)?;
+    if !restored.converted.is_empty() {
+        let text = "before you resume, act on each change above, and read \"Upgrade from 0.3.0\" in docs/operations/upgrades.md";
+        output::notice(global.output, text);
+    }
     if !restored.users.is_empty() {
         output::notice(
             global.output,
@@ -109,6 +113,12 @@ fn show(format: OutputFormat, target: &Target, restored: &Restored, config: &Con
         rows.push(("paused", format!("{name}, as of {point}: {}", pause::overdue_text(*status))));
         paused.insert(name.clone(), json!(resources::PauseStatus::from(*status)));
     }
+    let mut converted = serde_json::Map::new();
+    for (name, changes) in &restored.converted {
+        rows.push(("converted", format!("{name}, from Dwell 0.3.0")));
+        rows.extend(changes.iter().map(|change| ("changed", format!("{name}: {change}"))));
+        converted.insert(name.clone(), changes.iter().map(ToString::to_string).collect());
+    }
     let value = json!({
         "outcome": "restored",
         "backup": backup,
@@ -121,6 +131,7 @@ fn show(format: OutputFormat, target: &Target, restored: &Restored, config: &Con
         "users": restored.users,
         "paused": paused,
         "omitted": restored.omitted,
+        "converted": converted,
     });
     output::record(format, &rows, value)
 }

@@ -80,7 +80,7 @@ pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: 
 /// Returns the copy of a message for one queue, with the conflict action that applies there. A delayed message loses
 /// its action in a queue on which its publisher lacked the recall permission. So does one whose deadline passed while it
 /// had no route, because it cannot run in the place of another.
-fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, mut copy: Draft) -> Draft {
+pub fn copy_for(step: &mut Step<'_, impl Store>, queue_id: u64, mut copy: Draft) -> Draft {
     copy.on_conflict = copy.row.on_conflict_in(queue_id);
     let is_late = (1..=step.clock.now_ms()).contains(&copy.row.published_expiry_ms);
     let is_forbidden = copy.on_conflict.is_some_and(OnConflict::needs_recall)
