@@ -91,6 +91,7 @@ pub use dwell_proto::v1::AddUserRequest;
 pub use dwell_proto::v1::GetErasureStatusResponse as ErasureStatus;
 pub use dwell_proto::v1::PushSettings;
 pub use dwell_proto::v1::RestorePoint;
+pub use dwell_proto::v1::{AdvanceClockResponse as ClockAdvanced, BusyQueue};
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, ArchiveStatus, AuthMethods, BackupBegin, BrowseMessagesResponse as BrowsePage,
     ClockStatus, ConsoleSession, CreateNamespaceResponse as NamespaceCreated, Death, DeathReason,

@@ -58,6 +58,7 @@ pub use cron::recurrence_error::RecurrenceError;
 pub use cron::translate::translate_cron;
 pub use effect::{CloseReason, Delivery, Effect, PullStatus, RevokeReason};
 pub use name_pattern::{NamePattern, PatternError};
+pub use query::activity::{Activity, BusyQueue};
 pub use query::authorization::RemovedRoute;
 pub use query::browse::{Browse, Page};
 pub use query::calendars::CalendarUsers;

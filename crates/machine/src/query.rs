@@ -7,6 +7,7 @@ pub(crate) mod views;
 pub(crate) mod schedule_search;
 pub(crate) mod consumers;
 pub(crate) mod push;
+pub(crate) mod activity;
 mod outboxes;
 pub(crate) mod calendars;
 mod files;

@@ -27,7 +27,7 @@ pub enum Error {
     #[error("schema `{0}` has no outbox, or an older one; run `dwell outbox init --apply` as its owner")]
     NotInitialized(String),
     /// The role may not use the schema.
-    #[error("the role lacks USAGE on schema `{0}`; see \"Grants and ORMs\" in docs/guides/outbox.md")]
+    #[error("the role lacks USAGE on schema `{0}`; see \"Database grants\" in docs/operations/outbox.md")]
     NoUsage(String),
     /// A later version has upgraded the outbox.
     #[error("the outbox has version {found}, but this relay supports only version {supported}; use a newer `dwell`")]
@@ -61,6 +61,12 @@ pub enum Error {
         /// Dwell's error for it.
         error: String,
     },
+    /// A test tried to relay the outbox of a real cluster.
+    #[error(
+        "`dwell outbox` has relayed the outbox in schema `{0}` to another cluster, so a test must not take its rows; use a \
+         database that only tests use, or, if this is one, run `DELETE FROM {0}.outbox_journal`"
+    )]
+    NotForTests(String),
     /// A call to Dwell failed.
     #[error("Dwell")]
     Dwell(#[from] dwell_client::Error),
@@ -74,7 +80,7 @@ pub enum Error {
     #[error(
         "the journal does not match Dwell's producer `{producer_id}`. Check that this relay has the same Dwell user and \
          namespace as the last one. If you are changing them, a system was restored, or rows were edited while they \
-         were sent, follow \"After a restore\" in docs/guides/outbox.md. It ends with \
+         were sent, follow \"After a restore\" in docs/operations/outbox.md. It ends with \
          `DELETE FROM {schema}.outbox_journal`, after which all rows are sent, even if some were already applied"
     )]
     Diverged {

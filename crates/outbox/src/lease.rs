@@ -12,6 +12,10 @@ pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// A condition that finds the journal's row through the end of its index.
 pub(crate) const IS_CURRENT: &str = "revision = (SELECT max(revision) FROM outbox_journal)";
 
+/// A statement that keeps two relays from each creating the journal's row.
+pub(crate) const LOCK_JOURNAL: &str =
+    "SELECT pg_advisory_xact_lock(hashtext('dwell outbox'), 'outbox_journal'::regclass::integer)::text";
+
 /// One tenure of a relay. The statements of an earlier tenure have no effect, even if the same process sent them.
 #[derive(Clone)]
 pub(crate) struct Lease(String);
@@ -19,7 +23,6 @@ pub(crate) struct Lease(String);
 impl Lease {
     /// Takes the lease if it is free, has expired, or is `previous`. An empty journal gets a new producer.
     pub async fn acquire(session: &Session, previous: Option<&Lease>) -> Result<Option<Lease>, Error> {
-        let lock = "SELECT pg_advisory_xact_lock(hashtext('dwell outbox'), 'outbox_journal'::regclass::integer)::text";
         let create = "INSERT INTO outbox_journal (producer_id) SELECT 'outbox-' || gen_random_uuid()
             WHERE (SELECT max(revision) FROM outbox_journal) IS NULL";
         let take = format!(
@@ -29,7 +32,7 @@ impl Lease {
             expiry()
         );
         let take = Statement::new(take).bind(previous.map(Lease::id));
-        let taken = session.transact(vec![Statement::new(lock), Statement::new(create), take]).await?;
+        let taken = session.transact(vec![Statement::new(LOCK_JOURNAL), Statement::new(create), take]).await?;
         Ok(taken.first().map(|row| row.try_get(0)).transpose()?.map(Lease))
     }
 

@@ -34,6 +34,7 @@ mod schema;
 mod session;
 mod frontier;
 mod lease;
+mod test_journal;
 mod failed;
 mod backlog;
 mod health;

@@ -16,10 +16,12 @@ use crate::lease::Lease;
 use crate::metrics::Metrics;
 use crate::monitor::Monitor;
 use crate::provisional;
+use crate::row::DelayStart;
 use crate::schema::Schema;
-use crate::session::Session;
+use crate::session::{Session, Statement};
 use crate::tables::Tables;
 use crate::tenure::Tenure;
+use crate::test_journal;
 
 /// The pause after an error, or after finding that another relay is active.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,6 +35,7 @@ pub struct Relay {
     frontier: Frontier,
     client: Client,
     metrics: Metrics,
+    delay_start: DelayStart,
     /// The last lease that this relay has taken.
     lease: Mutex<Option<Lease>>,
 }
@@ -41,7 +44,34 @@ impl Relay {
     /// Creates a relay to the namespace of `client`.
     pub fn new(database: Database, schema: Schema, client: Client, metrics: Metrics) -> Relay {
         let session = Session::new(database, schema);
-        Relay { session, frontier: Frontier::default(), client, metrics, lease: Mutex::new(None) }
+        let delay_start = DelayStart::Insert;
+        Relay { session, frontier: Frontier::default(), client, metrics, delay_start, lease: Mutex::new(None) }
+    }
+
+    /// Creates a relay to a namespace of a test server, whose clock is manual. It takes the outbox over from earlier
+    /// tests, and starts each delay at the namespace's current time.
+    ///
+    /// # Errors
+    /// Fails with [`Error::NotForTests`] if the relay of a real cluster has used the outbox.
+    pub async fn for_test(
+        database: Database,
+        schema: Schema,
+        client: Client,
+        metrics: Metrics,
+    ) -> Result<Relay, Error> {
+        let relay = Relay { delay_start: DelayStart::Relay, ..Relay::new(database, schema, client, metrics) };
+        relay.identify().await?;
+        test_journal::adopt(&relay.session, &relay.client).await?;
+        Ok(relay)
+    }
+
+    /// Returns whether the outbox has no committed row.
+    ///
+    /// # Errors
+    /// Fails if PostgreSQL does.
+    pub async fn is_empty(&self) -> Result<bool, Error> {
+        let sql = "SELECT NOT EXISTS (SELECT FROM outbox)";
+        Ok(self.session.query_one(Statement::new(sql)).await?.try_get(0)?)
     }
 
     /// Relays rows indefinitely. Starts again after an error, and logs it unless it repeats.
@@ -122,7 +152,8 @@ impl Relay {
             if let Some(lease) = Lease::acquire(session, previous.as_ref()).await? {
                 *self.lease.lock() = Some(lease.clone());
                 metrics.health.lock().active_at = Some(Instant::now());
-                return Tenure { tables: Tables { session, frontier, lease }, client, metrics }.run(goal).await;
+                let tables = Tables { session, frontier, lease, delay_start: self.delay_start };
+                return Tenure { tables, client, metrics }.run(goal).await;
             }
             if metrics.health.lock().enter(State::StandingBy) {
                 tracing::info!("standing by, because another relay is active");

@@ -1,8 +1,11 @@
 //! A row of the outbox, and the operation that it requests.
 
+use std::time::Duration;
+
 use dwell_client::{ConflictAction, NewTime, PublishMessage, SequencedRequest, Target};
 use dwell_proto::enums::ApiEnum as _;
 use dwell_proto::v1;
+use dwell_proto::v1::timing::Visible;
 
 use crate::error::Error;
 
@@ -15,19 +18,32 @@ pub(crate) enum Action {
     Reschedule,
 }
 
-/// A due time, in milliseconds since the Unix epoch.
+/// The clock on which a row's delay starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DelayStart {
+    /// PostgreSQL's clock, at the insert.
+    Insert,
+    /// Dwell's clock, when the row is relayed. A manual clock has not moved since the insert, but PostgreSQL's has.
+    Relay,
+}
+
+/// A row's due time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Due {
-    /// The end of a delay, on PostgreSQL's clock.
+    /// The end of a delay on PostgreSQL's clock, in milliseconds since the Unix epoch.
     AfterDelay(i64),
+    /// A delay that starts when the row is relayed, in milliseconds.
+    In(i64),
+    /// A time, in milliseconds since the Unix epoch.
     At(i64),
 }
 
 impl Due {
-    fn cluster_time_ms(self, clock_offset_ms: i64) -> i64 {
+    fn visible(self, clock_offset_ms: i64) -> Visible {
         match self {
-            Due::AfterDelay(at_ms) => at_ms + clock_offset_ms,
-            Due::At(at_ms) => at_ms,
+            Due::AfterDelay(at_ms) => Visible::DueAtMs(at_ms + clock_offset_ms),
+            Due::In(delay_ms) => Visible::DelayMs(delay_ms),
+            Due::At(at_ms) => Visible::DueAtMs(at_ms),
         }
     }
 }
@@ -45,19 +61,31 @@ pub(crate) struct Row {
     pub calendar: Option<v1::CalendarTiming>,
     pub group: String,
     pub dedupe_id: String,
+    pub is_unique: bool,
     pub on_conflict: Option<ConflictAction>,
+    pub max_wait_ms: Option<i64>,
     pub ttl_ms: Option<i64>,
+    pub expires_at_ms: Option<i64>,
     /// Whether the previous attempt lacked a permission or a destination.
     pub was_refused: bool,
 }
 
 impl Row {
     /// Decodes a result of `sql/read.sql`.
-    pub fn decode(columns: &tokio_postgres::Row) -> Result<Row, Error> {
+    pub fn decode(columns: &tokio_postgres::Row, delay_start: DelayStart) -> Result<Row, Error> {
         let text = |name: &str| columns.try_get::<_, Option<String>>(name).map(Option::unwrap_or_default);
         let time = |name: &str| columns.try_get::<_, Option<f64>>(name).map(|time| time.map(|ms| ms.ceil() as i64));
         let id = columns.try_get("id")?;
-        let due = time("delayed_until")?.map(Due::AfterDelay).or(time("due_at")?.map(Due::At));
+
+        // Dwell starts a maximum wait when it receives the message, and needs a delay that starts with it.
+        let max_wait_ms = time("max_wait")?;
+        let delay = if delay_start == DelayStart::Relay || max_wait_ms.is_some() {
+            time("delay")?.map(|delay_ms| Due::In(delay_ms.max(0)))
+        } else {
+            time("delayed_until")?.map(Due::AfterDelay)
+        };
+        let due = delay.or(time("due_at")?.map(Due::At));
+
         let calendar = match columns.try_get::<_, Option<String>>("calendar")? {
             Some(name) => Some(v1::CalendarTiming {
                 name,
@@ -85,6 +113,8 @@ impl Row {
                 body: columns.try_get::<_, Option<Vec<u8>>>("body")?.unwrap_or_default().into(),
                 headers: headers.chunks(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())).collect(),
                 content_type: text("content_type")?,
+                correlation_id: text("correlation_id")?,
+                reply_to: text("reply_to")?,
                 priority: columns.try_get::<_, Option<i32>>("priority")?.unwrap_or_default().unsigned_abs(),
                 ..Default::default()
             },
@@ -93,7 +123,10 @@ impl Row {
             group: text("group_key")?,
             dedupe_id: text("dedupe_id")?,
             on_conflict: columns.try_get::<_, Option<&str>>("on_conflict")?.and_then(ConflictAction::from_public_name),
+            is_unique: columns.try_get("is_unique")?,
+            max_wait_ms,
             ttl_ms: time("ttl")?,
+            expires_at_ms: time("expires_at")?,
             was_refused: columns.try_get("was_refused")?,
         })
     }
@@ -146,16 +179,21 @@ impl Row {
 
     /// Returns the message of a publish.
     pub fn to_message(&self, clock_offset_ms: i64) -> PublishMessage {
-        let visible = self.due.map(|due| v1::timing::Visible::DueAtMs(due.cluster_time_ms(clock_offset_ms)));
+        let visible = self.due.map(|due| due.visible(clock_offset_ms));
+        let timing =
+            v1::Timing { visible, ttl_ms: self.ttl_ms, expires_at_ms: self.expires_at_ms, ..Default::default() };
+        let max_wait_ms = self.max_wait_ms.unwrap_or_default();
+
         PublishMessage::from(v1::PublishMessage {
             exchange: self.exchange.clone().unwrap_or_default(),
             routing_key: self.queue.as_ref().unwrap_or(&self.routing_key).clone(),
             message: Some(self.message.clone()),
-            timing: Some(v1::Timing { visible, ttl_ms: self.ttl_ms, ..Default::default() }),
+            timing: Some(timing),
             calendar: self.calendar.clone().map(Box::new),
             group: self.group.clone(),
             dedupe_id: self.dedupe_id.clone(),
-            on_conflict: self.on_conflict.map(|action| v1::OnConflict { action: action.into(), max_wait_ms: 0 }),
+            unique: self.is_unique,
+            on_conflict: self.on_conflict.map(|action| v1::OnConflict { action: action.into(), max_wait_ms }),
             ..Default::default()
         })
     }
@@ -170,7 +208,11 @@ impl Row {
     }
 
     fn new_time(&self, clock_offset_ms: i64) -> NewTime {
-        let time = self.due.map_or_else(NewTime::now, |due| NewTime::due_at_ms(due.cluster_time_ms(clock_offset_ms)));
+        let time = match self.due.map(|due| due.visible(clock_offset_ms)) {
+            Some(Visible::DueAtMs(at_ms)) => NewTime::due_at_ms(at_ms),
+            Some(Visible::DelayMs(delay_ms)) => NewTime::delay(Duration::from_millis(delay_ms.unsigned_abs())),
+            None => NewTime::now(),
+        };
         match &self.calendar {
             Some(calendar) => time.calendar(calendar.clone()),
             None => time,

@@ -6,17 +6,18 @@ use crate::database::Database;
 use crate::error::{Error, SUPERSEDED};
 
 /// The value of `outbox_version()`. Any change to the SQL that [`Schema::sql`] returns must raise it.
-pub(crate) const VERSION: i32 = 4;
+pub(crate) const VERSION: i32 = 5;
 
 /// The columns that an application can set.
 pub(crate) const COLUMNS: &str = "id, created_at, action, queue, message_id, delay, due_at,
         exchange, routing_key, body, headers, content_type, priority, group_key, dedupe_id, on_conflict, ttl,
-        calendar, time_zone, working_time, working_days";
+        calendar, time_zone, working_time, working_days, correlation_id, reply_to, is_unique, max_wait, expires_at";
 
 /// An expression for the reason why a row with those columns is invalid.
 const PROBLEM: &str = "{schema}.outbox_problem(
         created_at, action, queue, message_id, delay, due_at, exchange, routing_key, octet_length(body), headers,
-        content_type, priority, group_key, dedupe_id, on_conflict, ttl, calendar, time_zone, working_time, working_days
+        content_type, priority, group_key, dedupe_id, on_conflict, ttl, calendar, time_zone, working_time, working_days,
+        correlation_id, reply_to, is_unique, max_wait, expires_at
     )";
 
 /// The name of the PostgreSQL schema that holds an outbox.

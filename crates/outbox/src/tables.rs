@@ -8,7 +8,7 @@ use crate::failed::overtake;
 use crate::frontier::Frontier;
 use crate::lease::{IS_CURRENT, Lease};
 use crate::requests::REQUEST_ROWS_MAX;
-use crate::row::Row;
+use crate::row::{DelayStart, Row};
 use crate::schema::COLUMNS;
 use crate::session::{Session, Statement};
 
@@ -23,6 +23,7 @@ pub(crate) struct Tables<'a> {
     pub session: &'a Session,
     pub frontier: &'a Frontier,
     pub lease: Lease,
+    pub delay_start: DelayStart,
 }
 
 impl Tables<'_> {
@@ -102,7 +103,7 @@ impl Tables<'_> {
             return Ok(Vec::new());
         }
         let read = Statement::new(include_str!("sql/read.sql")).bind(ids);
-        self.session.transact(vec![read]).await?.iter().map(Row::decode).collect()
+        self.session.transact(vec![read]).await?.iter().map(|row| Row::decode(row, self.delay_start)).collect()
     }
 
     /// Records a batch in the journal.

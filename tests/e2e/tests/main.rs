@@ -24,6 +24,7 @@ mod keda;
 mod leader_killed;
 mod load_checks;
 mod long_polling;
+mod manual_clock;
 mod partitions;
 mod slow;
 mod tls;

@@ -1,7 +1,6 @@
 //! A partitioned namespace, as its clients see it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Stdio;
 use std::time::Duration;
 
 use dwell_client::{
@@ -15,9 +14,10 @@ use dwell_proto::v1::messages_client::MessagesClient;
 use dwell_proto::v1::publish_stream_response::Outcome;
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{self, ErrorReason, MutationOutcome};
-use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, patient, until};
+use dwell_test_support::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, until};
 use dwell_test_support::login::known;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use crate::manual_clock::TestServer;
 
 pub const QUEUE: &str = "orders";
 pub const PARTITIONS: u32 = 3;
@@ -207,22 +207,14 @@ async fn consumers_samples_and_finished_jobs_cover_every_partition() {
 
 #[tokio::test]
 async fn the_clocks_advance_together_and_a_queue_that_is_late_in_one_partition_is_listed_first() {
-    let mut command = tokio::process::Command::new(binary().unwrap());
-    let directory = tempfile::tempdir().unwrap();
-    command.arg("test-server").env("TMPDIR", directory.path()).stdout(Stdio::piped()).kill_on_drop(true);
-    let mut server = command.spawn().unwrap();
-    let mut lines = BufReader::new(server.stdout.take().unwrap()).lines();
-    let address = loop {
-        if let Some((_, address)) = lines.next_line().await.unwrap().unwrap().split_once("DWELL_SERVER=") {
-            break address.to_owned();
-        }
-    };
-    let shop = shop(&Client::connect_with([address.clone()], patient()).unwrap(), NamespaceSettings::default()).await;
+    let server = TestServer::start().await;
+    let shop = shop(&server.client(), NamespaceSettings::default()).await;
     for queue in ["a", "b"] {
         shop.declare_queue(queue, QueueSettings::default()).await.unwrap();
     }
 
-    let now = shop.advance_clock(Duration::ZERO).await.unwrap();
+    let now_ms = shop.advance_clock(Duration::ZERO).await.unwrap().cluster_time_ms;
+    let now = std::time::UNIX_EPOCH + Duration::from_millis(now_ms.unsigned_abs());
     let timer = |id: usize| PublishMessage::new("b", "").message_id(id.to_string()).due_at(now + 2 * HOUR);
     shop.publish((0..20).map(timer).collect()).await.unwrap();
     let in_last = (0..).find(|id: &usize| dwell_partitions::partition_of_key(&id.to_string(), 3) == 2).unwrap();
@@ -230,7 +222,7 @@ async fn the_clocks_advance_together_and_a_queue_that_is_late_in_one_partition_i
     shop.advance_clock(2 * HOUR - Duration::from_millis(1)).await.unwrap();
     assert_eq!(shop.queue_counts("b").await.unwrap().scheduled, 20);
 
-    let mut raw = QueuesClient::connect(format!("http://{address}")).await.unwrap();
+    let mut raw = QueuesClient::connect(format!("http://{}", server.address)).await.unwrap();
     let mut names = Vec::new();
     let mut next_token = Some(String::new());
     while let Some(page_token) = next_token {
@@ -241,8 +233,9 @@ async fn the_clocks_advance_together_and_a_queue_that_is_late_in_one_partition_i
     }
     assert_eq!(names, [QUEUE, "a", "b"]);
 
-    shop.advance_clock(Duration::from_millis(1)).await.unwrap();
+    let advanced = shop.advance_clock(Duration::from_millis(1)).await.unwrap();
     assert_eq!(shop.queue_counts("b").await.unwrap().ready, 20);
+    assert_eq!(advanced.busy_queues.iter().filter(|queue| queue.name == "b").count(), 3);
 }
 
 #[tokio::test]

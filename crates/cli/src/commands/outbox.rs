@@ -3,29 +3,18 @@
 mod delete;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::arguments::GlobalArguments;
+use crate::arguments::{GlobalArguments, OutboxDatabaseArguments};
 use crate::process::logging::LogFormat;
 
 #[derive(Debug, Args)]
 pub struct OutboxArguments {
     #[command(subcommand)]
     command: Option<OutboxCommand>,
-    /// PostgreSQL connection URL, such as postgres://user:password@host/database
-    ///
-    /// The URL takes libpq's parameters, and variables such as PGHOST and PGPASSWORD supply what it omits. The
-    /// connection uses TLS and verifies the server, unless the server is local or `sslmode` is `disable`.
-    #[arg(long, global = true, value_name = "URL", env = "DWELL_OUTBOX_DATABASE_URL", hide_env_values = true)]
-    database_url: Option<String>,
-    /// CA certificates (PEM) for verifying PostgreSQL [default: `sslrootcert`, or the system trust store]
-    #[arg(long, global = true, value_name = "FILE", env = "DWELL_OUTBOX_DATABASE_CA")]
-    database_ca: Option<PathBuf>,
-    /// PostgreSQL schema of the outbox; use one for each namespace
-    #[arg(long, global = true, value_name = "NAME", env = "DWELL_OUTBOX_SCHEMA", default_value = "dwell")]
-    schema: String,
+    #[command(flatten)]
+    database: OutboxDatabaseArguments,
     /// Address for /metrics and /healthz
     #[arg(long, value_name = "ADDRESS", env = "DWELL_OUTBOX_METRICS_LISTEN", default_value = "127.0.0.1:7690")]
     metrics_listen: SocketAddr,
@@ -80,8 +69,8 @@ async fn run_with_database(global: &GlobalArguments, arguments: OutboxArguments)
     use crate::output;
     use crate::process::signals::shutdown_signal;
 
-    let OutboxArguments { command, database_url, database_ca, schema: name, metrics_listen, until_empty, .. } =
-        arguments;
+    let OutboxArguments { command, database, metrics_listen, until_empty, .. } = arguments;
+    let OutboxDatabaseArguments { database_url, database_ca, schema: name } = database;
     let schema = Schema::new(&name)?;
     if let Some(OutboxCommand::Init { apply: false }) = command {
         return output::print(global.output, schema.sql().trim_end(), json!({ "sql": schema.sql() }));

@@ -221,6 +221,7 @@ pub const EXAMPLES: &[Example] = &[
     ("Show cluster time and each node's clock offset", "dwell cluster time"),
     ("Reset cluster time to match the node clocks", "dwell cluster time set --to agreed"),
     ("Let 30 days pass on a test server", "dwell cluster time advance 30d"),
+    ("Let a day pass while a worker keeps up", "dwell cluster time advance 1d --wait-for emails"),
     ("Inspect a stopped node without changing it", "dwell cluster salvage --config dwell.toml"),
     ("Rebuild the cluster from this node", "dwell cluster salvage --config dwell.toml --accept-loss"),
     (

@@ -1,6 +1,6 @@
 //! Sets and advances cluster time. Requires administrator rights.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use dwell_proto::v1;
 use dwell_proto::v1::set_cluster_time_request::Target;
@@ -37,17 +37,16 @@ impl Client {
         self.core.call(Policy::ONCE, message).await.result
     }
 
-    /// Lets `duration` pass in this client's namespace on a test server (`dwell test-server`). Returns the new time
-    /// once everything due has been released, without waiting for consumers.
+    /// Lets `duration` pass in this client's namespace on a test server (`dwell test-server`). Returns once
+    /// everything due has been released, without waiting for consumers. The response tells what they have left to do.
     ///
     /// # Errors
     ///
     /// - [`Error::FailedPrecondition`] if the server is not a test server.
     /// - [`Error::InvalidArgument`] if the new time would be after the year 9999.
     /// - [`Error::Unknown`] if the response was lost. The clock may have moved part or all of the way.
-    pub async fn advance_clock(&self, duration: Duration) -> Result<SystemTime, Error> {
+    pub async fn advance_clock(&self, duration: Duration) -> Result<v1::AdvanceClockResponse, Error> {
         let message = v1::AdvanceClockRequest { duration_ms: milliseconds(duration) };
-        let response = self.core.call(Policy { server_wait: ADVANCE_WAIT, ..Policy::ONCE }, message).await.result?;
-        Ok(UNIX_EPOCH + Duration::from_millis(response.cluster_time_ms.unsigned_abs()))
+        self.core.call(Policy { server_wait: ADVANCE_WAIT, ..Policy::ONCE }, message).await.result
     }
 }

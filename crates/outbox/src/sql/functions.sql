@@ -57,7 +57,8 @@ CREATE OR REPLACE FUNCTION {schema}.outbox_problem(
     created_at timestamptz, action text, queue text, message_id text, delay interval, due_at timestamptz,
     exchange text, routing_key text, body_bytes integer, headers jsonb, content_type text, priority integer,
     group_key text, dedupe_id text, on_conflict text, ttl interval,
-    calendar text, time_zone text, working_time interval, working_days integer
+    calendar text, time_zone text, working_time interval, working_days integer,
+    correlation_id text, reply_to text, is_unique boolean, max_wait interval, expires_at timestamptz
 ) RETURNS text LANGUAGE plpgsql STABLE AS $$
 DECLARE
     horizon CONSTANT interval := '87600 hours';
@@ -68,7 +69,7 @@ BEGIN
         BEGIN
             PERFORM convert_to(concat_ws(
                 ' ', action, queue, message_id, exchange, routing_key, headers, content_type, group_key, dedupe_id,
-                on_conflict, calendar, time_zone
+                on_conflict, calendar, time_zone, correlation_id, reply_to
             ), 'UTF8');
         EXCEPTION WHEN character_not_in_repertoire OR untranslatable_character THEN
             RETURN 'all text must be convertible to UTF-8: ' || SQLERRM;
@@ -85,10 +86,11 @@ BEGIN
             format('a %s needs `queue` and `message_id`', action)
         WHEN greatest(
             octet_length(queue), octet_length(message_id), octet_length(exchange), octet_length(routing_key),
-            octet_length(content_type), octet_length(group_key), octet_length(dedupe_id)
+            octet_length(content_type), octet_length(group_key), octet_length(dedupe_id),
+            octet_length(correlation_id), octet_length(reply_to)
         ) > 255 THEN
-            '`queue`, `message_id`, `exchange`, `routing_key`, `content_type`, `group_key` and `dedupe_id` must each have '
-            'at most 255 bytes'
+            '`queue`, `message_id`, `exchange`, `routing_key`, `content_type`, `group_key`, `dedupe_id`, '
+            '`correlation_id` and `reply_to` must each have at most 255 bytes'
         WHEN concat(queue, exchange, calendar) COLLATE "C" ~ CASE getdatabaseencoding()
             WHEN 'UTF8' THEN E'[[:cntrl:]\\x80-\\x9f]' ELSE '[[:cntrl:]]' END
         THEN
@@ -121,6 +123,16 @@ BEGIN
             format('`on_conflict` must be keep, replace, replace_body or replace_due_time (got %L)', left(on_conflict, 64))
         WHEN on_conflict IS NOT NULL AND action = 'publish' AND (coalesce(message_id, '') = '' OR dedupe_id <> '') THEN
             '`on_conflict` needs `message_id`, and cannot be combined with `dedupe_id`'
+        WHEN is_unique AND coalesce(dedupe_id, '') = '' THEN
+            '`is_unique` needs `dedupe_id`'
+        WHEN max_wait IS NOT NULL AND (on_conflict IN ('replace', 'replace_due_time')) IS NOT TRUE THEN
+            '`max_wait` needs `on_conflict` to be replace or replace_due_time'
+        WHEN max_wait IS NOT NULL AND num_nonnulls(due_at, calendar) > 0 THEN
+            '`max_wait` cannot be combined with `due_at` or `calendar`; use `delay`'
+        WHEN extract(epoch FROM max_wait) NOT BETWEEN 0.001 AND extract(epoch FROM horizon) THEN
+            format('`max_wait` must be 1 millisecond to 3650 days (got %s)', max_wait)
+        WHEN max_wait < delay THEN
+            format('`max_wait` must be at least the `delay` of %s (got %s)', delay, max_wait)
         WHEN jsonb_typeof(headers) NOT IN ('object', 'null') THEN
             format('`headers` must be a JSON object (got a JSON %s)', jsonb_typeof(headers))
     END;
@@ -131,6 +143,13 @@ BEGIN
     due := coalesce(due_at, (created_at AT TIME ZONE 'UTC' + delay) AT TIME ZONE 'UTC', created_at);
     IF due NOT BETWEEN created_at - horizon AND clock_timestamp() + horizon THEN
         RETURN format('`due_at` or the end of `delay` must be within 3650 days of now (got %s)', due);
+    END IF;
+    IF expires_at NOT BETWEEN created_at - horizon AND clock_timestamp() + horizon THEN
+        RETURN format('`expires_at` must be within 3650 days of now (got %s)', expires_at);
+    END IF;
+    -- A delay is not compared, because it ends on Dwell's clock, which may be that of a test.
+    IF expires_at <= due_at THEN
+        RETURN format('`expires_at` must be after `due_at`, which is %s (got %s)', due_at, expires_at);
     END IF;
     IF action = 'publish' AND jsonb_typeof(headers) = 'object' THEN
         RETURN {schema}.outbox_header_problem(

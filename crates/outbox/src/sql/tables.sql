@@ -11,7 +11,7 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox (
     time_zone text,
     working_time interval,
     working_days integer,
-    -- Only a publish uses the columns from here to `ttl`.
+    -- Only a publish uses the columns from here to `expires_at`.
     exchange text,
     routing_key text,
     body bytea,
@@ -22,6 +22,11 @@ CREATE TABLE IF NOT EXISTS {schema}.outbox (
     dedupe_id text,
     on_conflict text,
     ttl interval,
+    correlation_id text,
+    reply_to text,
+    is_unique boolean,
+    max_wait interval,
+    expires_at timestamptz,
     -- The transaction that inserted the row or ended its wait. It lets the relay find rows that commit late.
     transaction_id bigint NOT NULL DEFAULT pg_current_xact_id()::text::bigint,
     -- Set by the relay: the destination for which the row waits, such as 'queue orders' or 'recall orders'.

@@ -36,11 +36,22 @@ IF version < 3 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
             existing.name
         );
     END LOOP;
-    -- The function gets more parameters. This also drops the constraint `outbox_valid`, which is added again.
-    DROP FUNCTION IF EXISTS {schema}.outbox_problem CASCADE;
     -- A relay that is still running would ignore the new columns. Without this function, it cannot begin a batch.
     DROP FUNCTION IF EXISTS {schema}.outbox_fence;
 END IF;
 
 -- The fourth version added partitioned namespaces.
 ALTER TABLE IF EXISTS {schema}.outbox_journal ADD IF NOT EXISTS partition_sequences bigint[];
+
+-- The fifth version added the remaining options of a publish.
+IF version < 5 AND to_regclass('{schema}.outbox') IS NOT NULL THEN
+    FOR existing IN SELECT unnest(ARRAY['outbox', 'outbox_failed', 'outbox_provisional']) AS name LOOP
+        EXECUTE format(
+            'ALTER TABLE IF EXISTS {schema}.%I ADD correlation_id text, ADD reply_to text, ADD is_unique boolean, '
+            'ADD max_wait interval, ADD expires_at timestamptz',
+            existing.name
+        );
+    END LOOP;
+    -- The function gets more parameters. This also drops the constraint `outbox_valid`, which is added again.
+    DROP FUNCTION IF EXISTS {schema}.outbox_problem CASCADE;
+END IF;

@@ -33,11 +33,16 @@ impl Coordinator {
         let latest = (0..self.count()).max_by_key(|partition| clocks[*partition].cluster_time_ms).unwrap_or(0);
 
         // This also validates the duration before any other clock moves.
-        let target = self.call(latest, request).await?;
+        let mut target = self.call(latest, request).await?;
         let rest = clocks.iter().enumerate().filter(|(partition, _)| *partition != latest).map(|(partition, clock)| {
             (partition, v1::AdvanceClockRequest { duration_ms: target.cluster_time_ms - clock.cluster_time_ms })
         });
-        self.call_each(rest).await.into_iter().try_for_each(|answer| answer.map(drop))?;
+        for answer in self.call_each(rest).await {
+            let answer = answer?;
+            target.next_due_at_ms = target.next_due_at_ms.into_iter().chain(answer.next_due_at_ms).min();
+            target.busy_queues.extend(answer.busy_queues);
+            target.deliveries += answer.deliveries;
+        }
         Ok(target)
     }
 }

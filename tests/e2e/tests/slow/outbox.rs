@@ -6,6 +6,7 @@ mod failures;
 mod fixture;
 mod partitions;
 mod shared_database;
+mod test_server;
 
 use std::time::Duration;
 

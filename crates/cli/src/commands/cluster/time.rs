@@ -1,6 +1,7 @@
 //! `dwell cluster time`: shows, sets and advances cluster time.
 
-use std::time::Duration;
+mod advance;
+mod test_outbox;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
@@ -9,7 +10,7 @@ use dwell_client::{Client, ClockStatus};
 
 use crate::arguments::{ConfirmArguments, GlobalArguments, Time};
 use crate::output::{self, OutputFormat, json_fields};
-use crate::time::{format_duration_ms, format_time_ms, parse_duration, since_epoch_ms};
+use crate::time::{format_duration_ms, format_time_ms};
 
 #[derive(Debug, Args)]
 pub struct TimeArguments {
@@ -33,12 +34,12 @@ enum TimeCommand {
     },
     /// Advance a namespace's clock on a test server
     ///
-    /// Returns once everything due has been released. Only `dwell test-server` accepts this command.
-    Advance {
-        /// Time to let pass, such as 90s or 30d
-        #[arg(value_parser = parse_duration)]
-        duration: Duration,
-    },
+    /// Stops at every due time on the way. At each stop, relays the outbox if --outbox is given, and waits until push
+    /// queues and the queues in --wait-for have no message that is leased or could be delivered. Fails if one stop takes
+    /// longer than --timeout [default: 60s].
+    ///
+    /// Only `dwell test-server` accepts this command.
+    Advance(advance::AdvanceArguments),
 }
 
 /// The value of `--to`.
@@ -56,14 +57,8 @@ pub async fn run(global: &GlobalArguments, arguments: TimeArguments) -> anyhow::
     match arguments.command {
         None => show(global).await,
         Some(TimeCommand::Set { to, confirm }) => set(&global.without_namespace(), to, confirm).await,
-        Some(TimeCommand::Advance { duration }) => advance(global, duration).await,
+        Some(TimeCommand::Advance(arguments)) => advance::run(global, arguments).await,
     }
-}
-
-async fn advance(global: &GlobalArguments, duration: Duration) -> anyhow::Result<()> {
-    let now_ms = since_epoch_ms(global.client()?.advance_clock(duration).await?);
-    let text = format!("cluster time advanced to {}", format_time_ms(now_ms));
-    output::print(global.output, text, serde_json::json!({ "cluster_time_ms": now_ms }))
 }
 
 /// Returns the leader's clock status.

@@ -2,7 +2,7 @@
 
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Command, FireSchedules, Machine, Release, Reply};
+use dwell_machine::{Activity, BusyQueue, Command, FireSchedules, Machine, Release, Reply};
 use dwell_proto::v1;
 use dwell_proto::v1::set_cluster_time_request::Target;
 
@@ -78,7 +78,16 @@ impl TimeHandler {
             clock.advance_to(at_ms);
             self.executor.execute(command).await?;
         }
-        Ok(v1::AdvanceClockResponse { cluster_time_ms: signed(clock.now_ms()) })
+
+        let Activity { busy_queues, deliveries, next_due_ms } =
+            group.read(Consistency::Stale, |machine| machine.activity()).await?;
+        let busy_queue = |BusyQueue { name, leased, is_pushed }| v1::BusyQueue { name, leased, is_pushed };
+        Ok(v1::AdvanceClockResponse {
+            cluster_time_ms: signed(clock.now_ms()),
+            next_due_at_ms: next_due_ms.map(signed),
+            busy_queues: busy_queues.into_iter().map(busy_queue).collect(),
+            deliveries,
+        })
     }
 }
 
