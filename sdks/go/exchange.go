@@ -115,7 +115,12 @@ func (e *Exchange) Publish(ctx context.Context, routingKey string, body []byte, 
 		// In a shared batch, one missing queue would fail the messages for all others.
 		return e.client.Queue(routingKey).Publish(ctx, body, opts...)
 	}
-	out := newOutgoing(prepare(ctx, e.name, routingKey, body, opts))
+	m, err := prepare(ctx, e.name, routingKey, body, opts)
+	if err != nil {
+		return Published{}, err
+	}
+
+	out := newOutgoing(m)
 	e.client.submit(ctx, destination{exchange: e.name}, []*outgoing{out})
 	return out.published, out.err
 }

@@ -92,8 +92,13 @@ func (q *OutboxQueue) Reschedule(ctx context.Context, id ID, due DueTime) error 
 	if due == nil {
 		return newError(ErrInvalidArgument, "due must be a Delay, a DueAt or a CalendarTiming (got nil)")
 	}
+	m, err := newPublishMessage(q.name, nil, []PublishOption{due})
+	if err != nil {
+		return err
+	}
+
 	row := outboxRow{Action: "reschedule"}
-	if err := row.setTiming(newPublishMessage(q.name, nil, []PublishOption{due})); err != nil {
+	if err := row.setTiming(m); err != nil {
 		return err
 	}
 	return q.mutate(ctx, row, id)
@@ -120,7 +125,12 @@ func (e *OutboxExchange) Publish(ctx context.Context, routingKey string, body []
 	if cmp.Or(e.name, routingKey) == "" {
 		return newError(ErrInvalidArgument, "the queue name must not be empty")
 	}
-	row, err := publishRow(prepare(ctx, e.name, routingKey, body, opts))
+	m, err := prepare(ctx, e.name, routingKey, body, opts)
+	if err != nil {
+		return err
+	}
+
+	row, err := publishRow(m)
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,12 @@ type Conflict struct {
 // message may have been stored; use [DedupeID] to make your own retry safe. After [ErrQueueFull], [ErrNotFound],
 // [ErrInvalidArgument] or [ErrUnavailable], it was not stored.
 func (q *Queue) Publish(ctx context.Context, body []byte, opts ...PublishOption) (Published, error) {
-	out := newOutgoing(prepare(ctx, "", q.name, body, opts))
+	m, err := prepare(ctx, "", q.name, body, opts)
+	if err != nil {
+		return Published{}, err
+	}
+
+	out := newOutgoing(m)
 	q.client.submit(ctx, destination{queue: q.name}, []*outgoing{out})
 	return out.published, out.err
 }
@@ -71,12 +76,20 @@ func (q *Queue) PublishAll(ctx context.Context, messages []Outgoing) ([]Publishe
 			continue
 		}
 		// Submitting one batch at a time bounds the memory for copies, and gives each batch its own timeout.
-		var batch []*outgoing
+		var batch, valid []*outgoing
 		for size := 0; len(rest) > 0 && len(batch) < batchMessagesMax && size < batchBytesMax; rest = rest[1:] {
-			out := newOutgoing(prepare(ctx, "", q.name, rest[0].Body, rest[0].Options))
-			batch, size = append(batch, out), size+out.size
+			m, err := prepare(ctx, "", q.name, rest[0].Body, rest[0].Options)
+			if err != nil {
+				batch = append(batch, &outgoing{err: err})
+				continue
+			}
+
+			out := newOutgoing(m)
+			batch = append(batch, out)
+			valid = append(valid, out)
+			size += out.size
 		}
-		q.client.submit(ctx, destination{queue: q.name}, batch)
+		q.client.submit(ctx, destination{queue: q.name}, valid)
 		for _, out := range batch {
 			results, errs = append(results, out.published), append(errs, out.err)
 			if outage == nil && (errors.Is(out.err, ErrUnavailable) || errors.Is(out.err, ErrOutcomeUnknown)) {
@@ -110,9 +123,13 @@ func (e *BatchError) Is(target error) bool {
 	return slices.ContainsFunc(e.Errors, func(err error) bool { return errors.Is(err, target) })
 }
 
-func prepare(ctx context.Context, exchange, routingKey string, body []byte, opts []PublishOption) *pb.PublishMessage {
+func prepare(ctx context.Context, exchange, routingKey string, body []byte, opts []PublishOption) (*pb.PublishMessage, error) {
 	// The body is copied because a cancelled call returns while its batch may still be retried.
-	m := newPublishMessage(routingKey, bytes.Clone(body), opts)
+	m, err := newPublishMessage(routingKey, bytes.Clone(body), opts)
+	if err != nil {
+		return nil, err
+	}
+
 	m.Exchange = exchange
 	if _, explicit := m.Message.Headers["traceparent"]; !explicit {
 		headers := propagation.MapCarrier{}
@@ -121,7 +138,7 @@ func prepare(ctx context.Context, exchange, routingKey string, body []byte, opts
 			m.Message.Headers = headers
 		}
 	}
-	return m
+	return m, nil
 }
 
 func publishedFrom(result *pb.PublishResult) (Published, error) {

@@ -2,13 +2,15 @@ package dwell
 
 import (
 	"maps"
+	"reflect"
 	"time"
 
 	pb "dwell.example/dwell/dwellv1"
 )
 
 // PublishOption sets a property of a published message. [ID], [Delay] and [DueAt] are also options. If an option is
-// repeated, the last one applies. Strings must be valid UTF-8 of at most 255 bytes, unless stated otherwise.
+// repeated, the last one applies, but a [Delay] together with a [DueAt] is refused with [ErrInvalidArgument]. Strings must
+// be valid UTF-8 of at most 255 bytes, unless stated otherwise.
 type PublishOption interface {
 	applyTo(*pb.PublishMessage)
 }
@@ -175,10 +177,16 @@ func conflictRule(m *pb.PublishMessage) *pb.OnConflict {
 	return m.OnConflict
 }
 
-func newPublishMessage(routingKey string, body []byte, opts []PublishOption) *pb.PublishMessage {
+func newPublishMessage(routingKey string, body []byte, opts []PublishOption) (*pb.PublishMessage, error) {
 	m := &pb.PublishMessage{RoutingKey: routingKey, Message: &pb.Message{Body: body}, Timing: &pb.Timing{}}
 	for _, option := range opts {
+		earlier := m.Timing.Visible
 		option.applyTo(m)
+
+		// Both options set the same field, so the server would see only the last.
+		if earlier != nil && reflect.TypeOf(earlier) != reflect.TypeOf(m.Timing.Visible) {
+			return nil, newError(ErrInvalidArgument, "Delay and DueAt cannot be combined; remove one of them")
+		}
 	}
-	return m
+	return m, nil
 }

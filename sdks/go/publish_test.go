@@ -133,3 +133,26 @@ func TestArgumentErrorsNameTheParameter(t *testing.T) {
 		})
 	}
 }
+
+func TestDelayAndDueAtCannotBeCombined(t *testing.T) {
+	ctx, server, jobs := setup(t)
+	delay := dwell.Delay(time.Hour)
+	dueAt := dwell.DueAt(server.Now())
+	both := []dwell.PublishOption{delay, dueAt}
+	refused := func(_ any, err error) {
+		t.Helper()
+		wantError(t, err, dwell.ErrInvalidArgument, "Delay and DueAt")
+	}
+
+	refused(jobs.Publish(ctx, nil, both...))
+	refused(jobs.Publish(ctx, nil, dueAt, dwell.CalendarTiming{Name: "office", Start: delay}))
+	refused(server.Client.Exchange("events").Publish(ctx, "", nil, both...))
+	refused(server.Client.Transact(ctx, dwell.Transaction{Messages: []dwell.Envelope{{Queue: jobs.Name(), Options: both}}}))
+	refused(jobs.PublishAll(ctx, []dwell.Outgoing{{Options: both}}))
+
+	// The rest of a batch is published, and the same option may be repeated.
+	results, err := jobs.PublishAll(ctx, []dwell.Outgoing{{Options: both}, {Options: []dwell.PublishOption{delay, delay}}})
+	refused(results, err)
+	equal(t, results[0].Handle, dwell.Handle{})
+	equal(t, must(jobs.Describe(ctx)).Scheduled, 1)
+}

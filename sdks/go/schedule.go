@@ -64,7 +64,12 @@ const (
 // It returns [ErrAlreadyExists] if the schedule has the same version and a different definition, and logs a warning if
 // the message cannot be routed.
 func (s *Schedule) Declare(ctx context.Context, d ScheduleDefinition) error {
-	definition := &pb.ScheduleDefinition{Message: newPublishMessage(d.Queue, d.Body, d.Options), JitterMs: millis(d.Jitter)}
+	message, err := newPublishMessage(d.Queue, d.Body, d.Options)
+	if err != nil {
+		return err
+	}
+
+	definition := &pb.ScheduleDefinition{Message: message, JitterMs: millis(d.Jitter)}
 	switch {
 	case (d.Cron == "") == (d.Every == 0):
 		return newError(ErrInvalidArgument, "set exactly one of Cron and Every (got %q and %v)", d.Cron, d.Every)

@@ -81,7 +81,10 @@ func (t Transaction) proto(ctx context.Context, namespace string) (*pb.TransactR
 		if (e.Queue == "") == (e.Exchange == "" && e.RoutingKey == "") {
 			return nil, newError(ErrInvalidArgument, "Messages[%d] must set either Queue, or Exchange and RoutingKey", i)
 		}
-		message := prepare(ctx, e.Exchange, cmp.Or(e.Queue, e.RoutingKey), e.Body, e.Options)
+		message, err := prepare(ctx, e.Exchange, cmp.Or(e.Queue, e.RoutingKey), e.Body, e.Options)
+		if err != nil {
+			return nil, err
+		}
 		message.Mandatory = true
 		request.Messages = append(request.Messages, message)
 	}

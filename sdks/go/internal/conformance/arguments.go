@@ -103,6 +103,8 @@ func (a arguments) publishOptions() (list []dwell.PublishOption) {
 	if due := a.dueTime(); due != nil {
 		list = append(list, due)
 	}
+	// A delay is left only if the scenario also sets due_at.
+	option(&list, a, "delay", func(s float64) dwell.PublishOption { return dwell.Delay(seconds(s)) })
 	if take[bool](a, "unique") {
 		list = append(list, dwell.Unique())
 	}
