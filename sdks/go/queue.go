@@ -121,17 +121,23 @@ type QueueInfo struct {
 	Deliverable int
 	// Consumers includes disconnected consumers whose sessions have not timed out.
 	Consumers int
+	// Status is "stalled", "failing", "late", "paused", "closed", "waiting" or "healthy".
+	Status string
+	// Cause is the main reason for the status, such as "no_consumers", or empty if there is nothing to report.
+	Cause string
+	// Explanation gives the status, its cause and the remedy, in sentences. The wording can change, so do not parse it.
+	Explanation string
 	// Version is the highest [Version] that the queue was declared with.
 	Version uint32
 	// OpensAt is the time at which delivery resumes, if the queue's [Calendar] is closed or [PausedUntil] has not passed.
 	OpensAt time.Time
 	// Warnings describes configuration problems that cause messages to be lost or retained.
 	Warnings []string
-	// Details is the server's full description, including the health, settings and cumulative counters.
+	// Details is the server's full description, including the settings and cumulative counters.
 	Details *pb.Queue
 }
 
-// Describe returns the queue's message counts and settings.
+// Describe returns the queue's message counts, status and settings.
 func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
 	response, err := pb.NewQueuesClient(q.client.caller(readOnly)).DescribeQueue(ctx, &pb.DescribeQueueRequest{Queue: q.name})
 	return queueInfoFrom(response.GetQueue()), err
@@ -139,6 +145,7 @@ func (q *Queue) Describe(ctx context.Context) (QueueInfo, error) {
 
 func queueInfoFrom(queue *pb.Queue) QueueInfo {
 	counts := queue.GetCounts()
+	health := queue.GetHealth()
 	return QueueInfo{
 		Name:        queue.GetName(),
 		Scheduled:   int(counts.GetScheduled()),
@@ -147,8 +154,11 @@ func queueInfoFrom(queue *pb.Queue) QueueInfo {
 		Failed:      int(counts.GetFailed()),
 		Deliverable: int(queue.GetDeliverable()),
 		Consumers:   int(queue.GetConsumers()),
+		Status:      enumName(health.GetStatus(), "QUEUE_STATUS_"),
+		Cause:       enumName(health.GetCause(), "WAIT_CAUSE_"),
+		Explanation: health.GetExplanation(),
 		Version:     queue.GetVersion(),
-		OpensAt:     fromMillis(queue.GetHealth().GetOpensAtMs()),
+		OpensAt:     fromMillis(health.GetOpensAtMs()),
 		Warnings:    queue.GetWarnings(),
 		Details:     queue,
 	}

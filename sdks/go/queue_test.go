@@ -23,6 +23,20 @@ func TestHighestDeclaredVersionApplies(t *testing.T) {
 	wantError(t, jobs.Update(ctx, dwell.Version(2)), dwell.ErrInvalidArgument, "Version")
 }
 
+func TestDescribeReportsTheStatusAndItsCause(t *testing.T) {
+	ctx, _, jobs := setup(t)
+	info := must(jobs.Describe(ctx))
+	equal(t, info.Status, "healthy")
+	equal(t, info.Cause, "")
+
+	check(t, jobs.Update(ctx, dwell.Paused(true)))
+	must(jobs.Publish(ctx, nil))
+	info = must(jobs.Describe(ctx))
+	equal(t, info.Status, "paused")
+	equal(t, info.Cause, "paused")
+	equal(t, strings.Contains(info.Explanation, "paused"), true)
+}
+
 func TestPushIsSignedByDefaultAndHidesCredentials(t *testing.T) {
 	push := dwell.PushSettings{URL: "http://127.0.0.1/?private", Headers: map[string]string{"Key": "private"}}
 	ctx, _, hooks := setup(t)
