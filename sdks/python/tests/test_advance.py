@@ -94,3 +94,8 @@ def test_hanging_handler_fails_the_advance_and_lets_python_exit() -> None:
 def test_schema_needs_a_database(dwell_test_server: TestServer) -> None:
     with pytest.raises(dwell.InvalidArgument, match="`outbox_schema` requires `outbox`"):
         dwell_test_server.advance(0, outbox_schema="shop")
+
+
+def test_empty_database_url_is_refused(dwell_test_server: TestServer) -> None:
+    with pytest.raises(dwell.InvalidArgument, match="`outbox` must be the URL"):
+        dwell_test_server.advance(0, outbox="")

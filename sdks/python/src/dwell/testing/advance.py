@@ -32,6 +32,9 @@ class Advance:
         self._workers = tuple(workers)
         if self._workers:
             check_workers(self._workers)
+        if outbox == "":
+            # The relay would connect to the database that the PG* variables name.
+            raise InvalidArgument("`outbox` must be the URL of a PostgreSQL database (got '')")
         if outbox is None and outbox_schema is not None:
             raise InvalidArgument("`outbox_schema` requires `outbox`, the URL of the database")
 

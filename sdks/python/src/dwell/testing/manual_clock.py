@@ -117,9 +117,9 @@ class TestServer:
         - `outbox_schema`: the outbox's schema, if it is not `dwell`.
         - `timeout`: the real time that one stop may take.
 
-        Raises `InvalidArgument` if `by` is negative. Raises `DwellError` if a worker's queue does not exist, an outbox
-        row fails or lacks its queue, or a stop exceeds `timeout`. An error that stops a worker is raised unchanged. After
-        an error, the clock stays at the stop that it had reached.
+        Raises `InvalidArgument` if `by` is negative or `outbox` is empty. Raises `DwellError` if a worker's queue does not
+        exist, an outbox row fails or lacks its queue, or a stop exceeds `timeout`. An error that stops a worker is raised
+        unchanged. After an error, the clock stays at the stop that it had reached.
         """
         Advance(self._client_options(), by, workers, outbox, outbox_schema, timeout).run(_HANDLER_LOOP.loop())
 
