@@ -15,6 +15,7 @@ import dwell
 from dwell.testing import DevServer, TestServer
 
 _EXAMPLES = Path(__file__).parent.parent / "examples"
+_PUSH_DECLARATION = Path(__file__).parents[3] / "examples" / "push" / "declare.py"
 
 
 @contextmanager
@@ -88,19 +89,21 @@ def test_worker_example_runs_until_signalled(
         assert process.wait() == 0
 
 
-@pytest.mark.usefixtures("dwell_test_server")
-def test_webhook_example_accepts_only_signed_requests(queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
-    secret = "whsec_" + "A" * 32
-    monkeypatch.setenv("WEBHOOK_SECRET", secret)
+def test_webhook_example_accepts_only_signed_requests(
+    dwell_test_server: TestServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("WEBHOOK_SECRET", "whsec_" + "A" * 32)
     monkeypatch.setenv("PORT", "0")
     with start("webhook.py") as process:
         url = read_line(process)
         with pytest.raises(HTTPError) as refusal:
             urlopen(url, b'{"body_base64": ""}')
         assert refusal.value.code == 401
-        queue.update(push=dwell.PushSettings(url, secret=secret))
-        queue.publish("order 17")
-        assert read_line(process) == "received order 17"
+
+        monkeypatch.setenv("HOOKS_URL", url)
+        subprocess.run([sys.executable, _PUSH_DECLARATION], check=True)
+        dwell_test_server.advance("1s")
+        assert read_line(process) == 'received {"order":17}'
 
 
 @pytest.mark.usefixtures("dwell_server")
