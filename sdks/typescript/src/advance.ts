@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { text as readText } from "node:stream/consumers";
 import type { Client } from "./client.js";
-import type { Worker } from "./consume/worker.js";
+import { Worker } from "./consume/worker.js";
 import { record, rejectUnknown, text } from "./convert.js";
 import { DwellError, InvalidArgument } from "./errors.js";
 import { type Duration, invalid, milliseconds, timerDelay } from "./time.js";
@@ -43,7 +43,14 @@ export async function advance(program: Program, client: Client, by: Duration, op
 
   const workers: AnyWorker[] = [];
   try {
-    for (const start of starters) workers.push(await start(client));
+    for (const [index, start] of starters.entries()) {
+      const worker = await start(client);
+      if (!(worker instanceof Worker)) {
+        throw new InvalidArgument(`\`workers[${index}]\` must return the worker that it starts (got ${typeof worker})`);
+      }
+      workers.push(worker);
+    }
+
     const waits = workers.map(({ queue }) => `--wait-for=${queue}`);
     await run({ ...program, env }, [`--timeout=${timeoutMs}ms`, ...command, ...waits], workers);
   } catch (error) {

@@ -83,3 +83,9 @@ test("options that would be ignored are refused", async () => {
     await assert.rejects(space.advance(0, options as never), InvalidArgument);
   }
 });
+
+test("a function that does not return its worker is refused", async () => {
+  const space = await namespace();
+  const advancing = space.advance(0, { workers: [() => {}] } as never);
+  await assert.rejects(advancing, { name: "InvalidArgument", message: /`workers\[0\]` must return the worker/ });
+});
