@@ -117,7 +117,10 @@ class QueueSettings(ScalarSettings, total=False):
     """
 
     backoff: Backoff | None
-    """The delay before a failed message is retried. By default, there is no delay."""
+    """The delay before a failed message is retried.
+
+    By default, a worker waits one second, and doubles that up to a minute, whereas `Message.nack` has no delay.
+    """
     failed: bool | FailedSettings | None
     """Whether messages that are rejected or run out of attempts are kept for `Queue.retry`, as they are by default.
 
