@@ -8,7 +8,7 @@
 name: dwell
 
 x-node: &node
-  image: dwell:0.3.0
+  image: dwell:0.4.0
   pull_policy: never
   restart: unless-stopped
   # This must exceed the node's shutdown_timeout_ms.

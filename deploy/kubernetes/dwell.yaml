@@ -18,7 +18,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   podSelector:
     matchLabels:
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   maxUnavailable: 1
   # Otherwise, two unready pods would block each other's eviction.
@@ -96,7 +96,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 automountServiceAccountToken: false
 ---
 # The pods record here that they have bootstrapped a cluster, and then refuse to start over if all volumes are lost.
@@ -109,7 +109,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -119,7 +119,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 rules:
   # A terminating pod reads the replica count to distinguish a scale-down from a restart.
   - apiGroups: [apps]
@@ -152,7 +152,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -170,7 +170,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/component: peers
 spec:
   clusterIP: None
@@ -199,7 +199,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/component: clients
 spec:
   type: ClusterIP
@@ -220,7 +220,7 @@ metadata:
   labels:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
 spec:
   replicas: 3
   serviceName: dwell-peers
@@ -296,7 +296,7 @@ spec:
               app.kubernetes.io/component: server
       containers:
         - name: dwell
-          image: "dwell:0.3.0"
+          image: "dwell:0.4.0"
           imagePullPolicy: IfNotPresent
           # A command that fails prints the reason at the end of its log.
           terminationMessagePolicy: FallbackToLogsOnError

@@ -3,7 +3,7 @@ replicaCount: 5
 bootstrapNodes: 5
 image:
   repository: registry.example/dwell
-  tag: 0.3.0
+  tag: 0.4.0
 imagePullSecrets:
   - name: registry
 config:
