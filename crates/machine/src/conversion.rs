@@ -56,7 +56,7 @@ pub fn convert<S: Store, E: From<StoreError>>(
 
     queues::close_paused(rows)?;
     changes.extend(held::convert(rows)?);
-    tickets::convert(rows, &contents.with_dead_letters)?;
+    tickets::convert(rows, &contents.with_arrivals)?;
     changes.extend(queues::unlisted_push_headers(rows, contents.push_headers)?);
 
     rows.commit()?;

@@ -1,6 +1,7 @@
 //! Tests the job queue features: replacement by ID, delivery limits, on-demand delivery, revocation and history.
 
 mod bulk;
+mod conversion;
 mod debounce;
 mod demand;
 mod error_groups;

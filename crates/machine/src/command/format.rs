@@ -41,8 +41,9 @@ impl UnsupportedFormat {
         if self.found > self.supported {
             "use the newer version that wrote the data"
         } else if self.found == CONVERTIBLE_FORMAT {
-            "it is from Dwell 0.3.0, of which only a backup can be converted: run `dwell backup create` with 0.3.0, and \
-             then `dwell backup restore` with this version into empty data directories; see docs/operations/upgrades.md"
+            "it is from Dwell 0.3.0, and only a backup of that version can be converted, into a new cluster: run `dwell \
+             backup create` with 0.3.0 unless you have one, and then `dwell backup restore --backup ID` with this version, \
+             into empty data directories; see docs/operations/upgrades.md"
         } else {
             "older data cannot be converted, so use the version that wrote it, or create a new cluster"
         }

@@ -16,7 +16,7 @@ use crate::apply::step::Step;
 use crate::command::{COMMAND_FORMAT, Due, OnConflict};
 use crate::record::{Disposition, MessageRecord, Ticket};
 use crate::state::versions::Arrival;
-use crate::state::{Held, State, message_records, messages};
+use crate::state::{Entry, Held, State, message_records, messages};
 use crate::store::{Store, StoreError, StoreResult, Table, corrupt, decode, key, malformed};
 
 /// The table that has the exclusions until they are converted. 0.3.0 did not have it, and no load of the state reads it.
@@ -93,7 +93,8 @@ fn convert_early_copy(
     let Some(found) = messages::locate(step.store, queue, sequence)? else { return Ok(()) };
     let Some(row) = message_records::read(step.store, queue_id, sequence, &found.ticket)? else { return Ok(()) };
 
-    if is_replaced(step, queue_id, &row, row.version_or(sequence))? {
+    let version = row.version_or(sequence);
+    if is_replaced(step, queue_id, &row, version)? || has_held_replacement(step, queue_id, &row, version)? {
         reschedule::withdraw(step, queue_id, &found)?;
         return removal::end(step, queue_id, sequence, &found.ticket, Removal::Replaced);
     }
@@ -154,6 +155,26 @@ fn convert_excluded(
 fn is_replaced(step: &mut Step<'_, impl Store>, queue_id: u64, row: &MessageRecord, version: u64) -> StoreResult<bool> {
     let arrival = Arrival { queue: &step.queues[queue_id], row, version, now_ms: step.clock.now_ms() };
     Ok(arrival.replacements(step.store, step.recall_patterns, &mut 0)?.is_some())
+}
+
+/// Returns whether a delayed exchange holds a newer message that would have replaced an early copy, had it stayed there.
+fn has_held_replacement(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    copy: &MessageRecord,
+    version: u64,
+) -> StoreResult<bool> {
+    let page = step.contents(queue_id).with_id(step.store, &copy.content.message_id, version)?;
+    let queue = &step.queues[queue_id];
+
+    Ok(page.entries.iter().any(|(sequence, entry)| {
+        let Entry::Held(held) = entry else { return false };
+        let newer = &held.row;
+        newer.version_or(*sequence) > version
+            && newer.replaces_in(queue_id)
+            && (&newer.exchange, &newer.routing_key) == (&copy.exchange, &copy.routing_key)
+            && step.recall_patterns.allows(newer.recall_pattern.as_deref(), &queue.name)
+    }))
 }
 
 /// Stores the copies without resolving their conflicts. The message that a copy meets today may be gone by its due

@@ -1,13 +1,13 @@
-//! Rewrites the indexes whose rows have changed.
+//! Rewrites the indexes whose rows have changed, and the few messages that need it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::rows::{Rows, queue_of, replace};
-use crate::command::PUSH_HEADER_PREFIX;
+use crate::command::{PUSH_HEADER_PREFIX, PUSH_QUEUE_HEADER, has_push_headers, is_reserved_http_header};
 use crate::record::{
-    CountPageRecord, CountRecord, IdRecord, MessageRecord, PlaceRecord, Ticket, VersionsRecord, encode,
+    CountPageRecord, CountRecord, IdRecord, MessageRecord, PlaceRecord, QueueRecord, Ticket, VersionsRecord, encode,
 };
 use crate::state::id_index::{failed_hash, retained_hash};
 use crate::store::{ReadExt, RecordKey, Store, StoreError, StoreResult, Table, WriteExt, decode, key, malformed};
@@ -15,13 +15,13 @@ use crate::store::{ReadExt, RecordKey, Store, StoreError, StoreResult, Table, Wr
 /// The maximum number of HTTP headers that are reported for one queue.
 const PUSH_HEADERS_MAX: usize = 32;
 
-/// What the later steps need to know of the messages, by queue ID.
+/// What the later steps need to know of the messages.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// The queues that have a message which was once dead-lettered.
-    pub with_dead_letters: BTreeSet<u64>,
-    /// The names of the HTTP headers that messages set.
-    pub push_headers: BTreeMap<u64, BTreeSet<String>>,
+    /// The IDs of the queues that have a message which came from another queue.
+    pub with_arrivals: BTreeSet<u64>,
+    /// The names of the HTTP headers that messages set, by the name of the queue in which they apply.
+    pub push_headers: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Gathers the counts of due messages, which had one row for each bucket, in pages.
@@ -56,17 +56,40 @@ pub(super) fn convert_versions<S: Store, E: From<StoreError>>(rows: &mut Rows<'_
 
 /// Rewrites the rows by which each message is found.
 pub(super) fn index_messages<S: Store, E: From<StoreError>>(rows: &mut Rows<'_, S, E>) -> Result<Contents, E> {
+    let mut names = BTreeMap::new();
+    rows.store.for_each_by_id(Table::Queues, |id, queue: QueueRecord| {
+        names.insert(id, queue.name);
+        Ok(())
+    })?;
+
     let mut contents = Contents::default();
     rows.visit(Table::Messages, |store, row_key, value| {
         let at = RecordKey::parse(row_key)?;
-        let message: MessageRecord = decode(Table::Messages, value)?;
+        let queue = names.get(&at.queue).map_or("", String::as_str);
+        let mut message: MessageRecord = decode(Table::Messages, value)?;
+        if confine_push_headers(&mut message, queue) {
+            replace(store, Table::Messages, row_key, encode(&message));
+        }
 
         index_id(store, at, &message)?;
         store_rank(store, at, &message)?;
-        contents.add(at.queue, &message);
+        contents.add(at.queue, queue, &message);
         Ok(())
     })?;
     Ok(contents)
+}
+
+/// Ties a dead letter's push path and headers to the queue in which it failed, so that they apply again after a retry.
+/// Returns whether it has any.
+///
+/// The new header is not added to the sizes in the message's ticket, so the queue's counts stay as they are.
+fn confine_push_headers(message: &mut MessageRecord, queue: &str) -> bool {
+    if !has_push_headers(&message.content.headers) || !message.is_dead_letter_in(queue) {
+        return false;
+    }
+    let origin = message.failure().map(|death| death.queue.clone()).unwrap_or_default();
+    message.content.headers.insert(PUSH_QUEUE_HEADER.to_owned(), origin);
+    true
 }
 
 fn index_id(store: &mut impl Store, at: RecordKey, message: &MessageRecord) -> StoreResult<()> {
@@ -99,13 +122,16 @@ fn store_rank(store: &mut impl Store, at: RecordKey, message: &MessageRecord) ->
 }
 
 impl Contents {
-    fn add(&mut self, queue_id: u64, message: &MessageRecord) {
-        if !message.deaths.is_empty() {
-            self.with_dead_letters.insert(queue_id);
+    fn add(&mut self, queue_id: u64, queue: &str, message: &MessageRecord) {
+        if !message.deaths.is_empty() || message.moved_from.is_some() {
+            self.with_arrivals.insert(queue_id);
         }
 
-        for name in message.content.headers.keys().filter_map(|key| key.strip_prefix(PUSH_HEADER_PREFIX)) {
-            let names = self.push_headers.entry(queue_id).or_default();
+        let headers = &message.content.headers;
+        let applies_in = headers.get(PUSH_QUEUE_HEADER).map_or(queue, String::as_str);
+        let names = headers.keys().filter_map(|key| key.strip_prefix(PUSH_HEADER_PREFIX));
+        for name in names.filter(|name| !is_reserved_http_header(name)) {
+            let names = self.push_headers.entry(applies_in.to_owned()).or_default();
             if names.len() < PUSH_HEADERS_MAX {
                 names.insert(name.to_ascii_lowercase());
             }

@@ -13,7 +13,7 @@ use crate::command::{
 use crate::limits::HOLDING_QUEUE_IDLE_MS;
 use crate::record::{ExchangeRecord, QueueKind, QueueRecord};
 use crate::state::State;
-use crate::store::{ReadExt, Store, StoreError, Table, WriteExt, decode, key};
+use crate::store::{ReadExt, Store, StoreError, Table, WriteExt, decode};
 
 pub(super) fn convert<S: Store, E: From<StoreError>>(rows: &mut Rows<'_, S, E>) -> Result<Vec<Change>, E> {
     let mut delayed_exchanges = BTreeSet::new();
@@ -82,8 +82,9 @@ fn convert_push_settings(push: &mut PushSettings, is_unsigned: bool) {
     };
 
     push.unsigned = is_unsigned;
-    if is_unsigned && push.format() == PushFormat::Unspecified {
-        push.set_format(PushFormat::Raw);
+    // A declaration now always has a format, and must find the same one here.
+    if push.format() == PushFormat::Unspecified {
+        push.set_format(if is_unsigned { PushFormat::Raw } else { PushFormat::Envelope });
     }
 }
 
@@ -100,17 +101,20 @@ pub(super) fn close_paused<S: Store, E: From<StoreError>>(rows: &mut Rows<'_, S,
     rows.commit()
 }
 
-/// Names the push queues among those whose messages set `headers`. Only the operator can decide to allow them.
+/// Names the push queues among those for which messages set `headers`. Only the operator can decide to allow them.
 pub(super) fn unlisted_push_headers<S: Store, E: From<StoreError>>(
     rows: &Rows<'_, S, E>,
-    headers: BTreeMap<u64, BTreeSet<String>>,
+    mut headers: BTreeMap<String, BTreeSet<String>>,
 ) -> Result<Vec<Change>, E> {
     let mut changes = Vec::new();
-    for (queue_id, headers) in headers {
-        let queue = rows.store.get_record::<QueueRecord>(Table::Queues, &key::id(queue_id))?;
-        if let Some(queue) = queue.filter(|queue| !queue.deleted && queue.push.is_some()) {
+    rows.store.for_each_by_id(Table::Queues, |_, queue: QueueRecord| {
+        if !queue.deleted
+            && queue.push.is_some()
+            && let Some(headers) = headers.remove(&queue.name)
+        {
             changes.push(Change::UnlistedPushHeaders { queue: queue.name, headers: Vec::from_iter(headers) });
         }
-    }
+        Ok(())
+    })?;
     Ok(changes)
 }

@@ -11,17 +11,17 @@ use crate::store::{
     decode, key, malformed,
 };
 
-/// The names of the live queues that may have dead letters, by ID.
-struct DeadLetterQueues(BTreeMap<u64, String>);
+/// The names of the live queues that have messages from other queues, by ID.
+struct QueuesWithArrivals(BTreeMap<u64, String>);
 
-/// Converts all tickets. Only the queues in `with_dead_letters` can have a dead letter.
+/// Converts all tickets. Only the queues in `with_arrivals` have messages that came from another queue.
 pub(super) fn convert<S: Store, E: From<StoreError>>(
     rows: &mut Rows<'_, S, E>,
-    with_dead_letters: &BTreeSet<u64>,
+    with_arrivals: &BTreeSet<u64>,
 ) -> Result<(), E> {
     let state = State::load(rows.store, COMMAND_FORMAT)?;
-    let live = with_dead_letters.iter().filter_map(|id| state.queues.live(*id));
-    let queues = DeadLetterQueues(live.map(|queue| (queue.id, queue.name.clone())).collect());
+    let live = with_arrivals.iter().filter_map(|id| state.queues.live(*id));
+    let queues = QueuesWithArrivals(live.map(|queue| (queue.id, queue.name.clone())).collect());
 
     for table in [Table::Ready, Table::Waiting, Table::Due, Table::Overdue] {
         rows.visit(table, |store, row_key, value| {
@@ -78,7 +78,7 @@ fn update<S: Store, R: Decodable + PartialEq>(
     Ok(())
 }
 
-impl DeadLetterQueues {
+impl QueuesWithArrivals {
     fn convert(&self, store: &impl StoreRead, queue_id: u64, sequence: u64, ticket: &mut Ticket) -> StoreResult<()> {
         // Attempts start again at 0 in another queue and after a retry, but the failure remains.
         ticket.received_earlier |= ticket.has_failed && ticket.delivery_count == 0;
@@ -87,6 +87,8 @@ impl DeadLetterQueues {
             && let Some(message) = message_records::read(store, queue_id, sequence, ticket)?
         {
             ticket.is_dead_letter = message.is_dead_letter_in(name);
+            // A snooze in an earlier queue has left no trace, and a recall must not answer `done` without proof.
+            ticket.received_earlier |= message.moved_from.as_ref().is_some_and(|from| !from.was_only_delayed);
         }
         Ok(())
     }
