@@ -88,7 +88,7 @@ impl Advance {
 
         // No handler is running now, so an empty outbox stays empty.
         while let Some(outbox) = &self.outbox {
-            let relayed = timeout_at(deadline, outbox.relay()).await;
+            let relayed = timeout_at(deadline, outbox.relay()).await.ok();
             let had_rows = relayed.with_context(|| {
                 self.timed_out("the outbox still has rows; check whether a queue is full, or handlers add rows forever")
             })??;
