@@ -1,8 +1,6 @@
 //! Shows and ends the pause of restored namespaces, for `dwell namespace` and `dwell cluster`.
 
-use std::time::Duration;
-
-use dwell_client::{Client, PauseStatus};
+use dwell_client::PauseStatus;
 use futures::{StreamExt as _, stream};
 use serde_json::json;
 
@@ -12,8 +10,6 @@ use crate::time::format_time_ms;
 
 /// The number of namespaces that are resumed at a time.
 const CONCURRENCY: usize = 16;
-/// The time after which `dwell status` stops waiting for the list of namespaces.
-const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the rows that `dwell namespace describe` adds for a paused namespace.
 pub fn rows(name: &str, pause: PauseStatus) -> [(&'static str, String); 4] {
@@ -37,19 +33,6 @@ pub fn overdue_text(pause: PauseStatus) -> String {
 
 fn caveat(pause: PauseStatus) -> &'static str {
     if pause.exact { "" } else { " (not all messages were counted)" }
-}
-
-/// Prints a notice if any namespaces are known to be paused.
-pub async fn print_notice(client: &Client, format: OutputFormat) {
-    let Ok(Ok(namespaces)) = tokio::time::timeout(LIST_TIMEOUT, client.list_namespaces()).await else { return };
-    let paused = namespaces.iter().filter(|namespace| namespace.paused).count();
-    if paused > 0 {
-        let remedy = "see `dwell namespace list`, then run `dwell cluster resume`";
-        output::notice(
-            format,
-            &format!("{} paused after a restore, salvage or data loss; {remedy}", plural(paused, "namespace")),
-        );
-    }
 }
 
 pub fn print_resumed(format: OutputFormat, name: &str, resumed: bool) -> anyhow::Result<()> {

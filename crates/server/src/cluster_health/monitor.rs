@@ -42,6 +42,8 @@ pub struct HealthMonitor {
     announcer: Announcer,
     /// Whether `default` had an unhealthy outbox when its state machine last responded.
     has_unhealthy_outbox: Arc<AtomicBool>,
+    /// Whether it was paused then.
+    is_paused: Arc<AtomicBool>,
     gauge: IntGauge,
 }
 
@@ -55,7 +57,13 @@ impl HealthMonitor {
         let help = "The cluster's health as seen by this node: 0 (healthy), 1 (degraded) or 2 (unavailable). \
                     `dwell status` gives the reasons.";
         let gauge = registry.gauge("dwell_cluster_health", help)?;
-        Ok(HealthMonitor { cluster_view, announcer, has_unhealthy_outbox: Arc::default(), gauge })
+        Ok(HealthMonitor {
+            cluster_view,
+            announcer,
+            has_unhealthy_outbox: Arc::default(),
+            is_paused: Arc::default(),
+            gauge,
+        })
     }
 
     /// Keeps the problems in this node's report up to date, until the system group stops.
@@ -116,6 +124,7 @@ impl HealthMonitor {
                 is_leaderless: record.group_id != subject.group_id && lead.is_none(),
                 is_orphan: record.partition.is_some_and(lacks_sibling),
                 has_unhealthy_outbox: lead.is_some_and(|(_, lead)| lead.has_unhealthy_outbox),
+                is_paused: lead.is_some_and(|(_, lead)| lead.paused),
             });
         }
 
@@ -136,9 +145,13 @@ impl HealthMonitor {
     }
 
     async fn default_namespace(&self, subject: &Subject) -> NamespaceFacts {
-        let read = self.cluster_view.system().read(Consistency::Stale, |machine| machine.has_unhealthy_outbox());
-        if let Ok(Ok(is_unhealthy)) = tokio::time::timeout(READ_TIMEOUT, read).await {
+        let read = self
+            .cluster_view
+            .system()
+            .read(Consistency::Stale, |machine| (machine.has_unhealthy_outbox(), machine.is_paused()));
+        if let Ok(Ok((is_unhealthy, is_paused))) = tokio::time::timeout(READ_TIMEOUT, read).await {
             self.has_unhealthy_outbox.store(is_unhealthy, Ordering::Relaxed);
+            self.is_paused.store(is_paused, Ordering::Relaxed);
         }
 
         let voters = subject.members.iter().filter(|(_, is_voter)| *is_voter);
@@ -148,6 +161,7 @@ impl HealthMonitor {
             is_leaderless: false,
             is_orphan: false,
             has_unhealthy_outbox: self.has_unhealthy_outbox.load(Ordering::Relaxed),
+            is_paused: self.is_paused.load(Ordering::Relaxed),
         }
     }
 

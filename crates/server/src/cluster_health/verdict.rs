@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dwell_consensus::types::NodeId;
+use dwell_machine::namespace_of;
 use dwell_proto::v1;
 use dwell_proto::v1::cluster_health::Verdict;
 
@@ -51,6 +52,8 @@ pub struct NamespaceFacts {
     /// Whether this is a partition of a namespace that has lost another in a salvage.
     pub is_orphan: bool,
     pub has_unhealthy_outbox: bool,
+    /// Whether it has been restored and not yet resumed.
+    pub is_paused: bool,
 }
 
 /// What the reader of a verdict may learn. It affects the warnings, but never the verdict.
@@ -133,13 +136,16 @@ fn member_warnings(member: &MemberFacts, viewer: &Viewer<'_>) -> Vec<String> {
 fn assess_namespaces(facts: &Facts, viewer: &Viewer<'_>, health: &mut v1::ClusterHealth) {
     let mut outages = Vec::new();
     let mut risks = Vec::new();
-    let mut outboxes = Vec::new();
+    // A partition's pause or outbox is that of its whole namespace, which is the name that commands accept.
+    let mut paused = BTreeSet::new();
+    let mut with_outboxes = BTreeSet::new();
     let mut has_hidden_problem = false;
 
     for namespace in &facts.namespaces {
         let name = &namespace.name;
         let at_risk = at_risk(namespace, &facts.reachable);
-        if at_risk.is_none() && !namespace.is_leaderless && !namespace.is_orphan && !namespace.has_unhealthy_outbox {
+        let NamespaceFacts { is_leaderless, is_orphan, has_unhealthy_outbox, is_paused, .. } = *namespace;
+        if at_risk.is_none() && !is_leaderless && !is_orphan && !has_unhealthy_outbox && !is_paused {
             continue;
         }
         if !(viewer.sees_namespace)(name) {
@@ -148,23 +154,23 @@ fn assess_namespaces(facts: &Facts, viewer: &Viewer<'_>, health: &mut v1::Cluste
         }
 
         match &at_risk {
-            _ if namespace.is_orphan => {
-                outages.push(format!("`{name}` belongs to a namespace that has lost a partition"))
-            }
+            _ if is_orphan => outages.push(format!("`{name}` belongs to a namespace that has lost a partition")),
             Some(risk) if risk.majority_lost => outages.push(describe_risk(risk)),
-            _ if namespace.is_leaderless => outages.push(format!("namespace `{name}` has no leader")),
+            _ if is_leaderless => outages.push(format!("namespace `{name}` has no leader")),
             Some(risk) => risks.push(describe_risk(risk)),
             None => {}
         }
         health.namespaces_at_risk.extend(at_risk);
 
-        if namespace.has_unhealthy_outbox {
-            outboxes.push(format!("namespace `{name}` has an outbox whose relay is absent or has a problem"));
-            health.unhealthy_outbox_namespaces.push(name.clone());
-        }
+        paused.extend(is_paused.then_some(namespace_of(name)));
+        with_outboxes.extend(has_unhealthy_outbox.then_some(namespace_of(name)));
     }
 
-    for mut warnings in [outages, risks, outboxes] {
+    let pauses = paused.into_iter().map(describe_pause).collect();
+    let outboxes = with_outboxes.iter().copied().map(describe_outbox).collect();
+    health.unhealthy_outbox_namespaces = with_outboxes.into_iter().map(str::to_owned).collect();
+
+    for mut warnings in [outages, risks, pauses, outboxes] {
         let omitted = warnings.len().saturating_sub(NAMESPACE_WARNINGS_MAX);
         if omitted > 0 {
             warnings.truncate(NAMESPACE_WARNINGS_MAX);
@@ -193,6 +199,17 @@ fn at_risk(namespace: &NamespaceFacts, reachable: &BTreeSet<NodeId>) -> Option<v
         missing_ids,
         majority_lost: !is_majority(up, voters),
     })
+}
+
+fn describe_pause(name: &str) -> String {
+    format!(
+        "namespace `{name}` is paused after a restore, salvage or data loss, and delivers nothing; \
+         check its data, then run `dwell namespace resume {name}`"
+    )
+}
+
+fn describe_outbox(name: &str) -> String {
+    format!("namespace `{name}` has an outbox whose relay is absent or has a problem")
 }
 
 fn describe_risk(risk: &v1::NamespaceAtRisk) -> String {
@@ -238,7 +255,7 @@ mod tests {
     #[test]
     fn each_problem_degrades_the_cluster_for_every_viewer_and_hides_its_details() {
         type Case = (fn(&mut Facts), &'static str);
-        let cases: [Case; 8] = [
+        let cases: [Case; 9] = [
             (|facts| facts.reachable.retain(|node_id| *node_id != 3), "node 3 is unreachable from node 1"),
             (|facts| facts.members[2].knows_no_leader = true, "node 3 knows no leader"),
             (|facts| facts.members[2].replication_fault = Some("secret".into()), "node 3 cannot replicate: secret"),
@@ -252,6 +269,11 @@ mod tests {
             (
                 |facts| facts.namespaces[1].has_unhealthy_outbox = true,
                 "namespace `shop` has an outbox whose relay is absent or has a problem",
+            ),
+            (
+                |facts| facts.namespaces[1].is_paused = true,
+                "namespace `shop` is paused after a restore, salvage or data loss, and delivers nothing; \
+                 check its data, then run `dwell namespace resume shop`",
             ),
         ];
         let tenant = Viewer { sees_details: false, sees_namespace: &|name| name == "default" };
@@ -269,6 +291,14 @@ mod tests {
             assert_eq!(redacted.verdict(), Verdict::Degraded, "{warning}");
             assert!(!text.contains("secret") && !text.contains("shop"), "{text}");
         }
+    }
+
+    #[test]
+    fn the_pause_and_the_outbox_of_partitions_are_reported_once_under_the_name_of_their_namespace() {
+        let partition = |name| NamespaceFacts { has_unhealthy_outbox: true, is_paused: true, ..namespace(name, &[1]) };
+        let health = health(&Facts { namespaces: vec![partition("shop#0"), partition("shop#1")], ..cluster(&[]) });
+        assert_eq!(health.warnings, [describe_pause("shop"), describe_outbox("shop")]);
+        assert_eq!(health.unhealthy_outbox_namespaces, ["shop"]);
     }
 
     #[test]

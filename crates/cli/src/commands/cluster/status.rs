@@ -10,7 +10,6 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::arguments::GlobalArguments;
-use crate::commands::pause;
 use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
 use crate::time::{format_duration_ms, format_time_ms};
 
@@ -77,7 +76,6 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let lost = health.namespaces_at_risk.iter().filter(|namespace| namespace.majority_lost);
     let lost: Vec<_> = lost.map(|namespace| format!("`{}`", namespace.name)).collect();
     anyhow::ensure!(lost.is_empty(), "these namespaces have lost their majority: {}", lost.join(", "));
-    pause::print_notice(&client, global.output).await;
     Ok(())
 }
 
