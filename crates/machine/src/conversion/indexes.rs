@@ -15,7 +15,7 @@ use crate::store::{ReadExt, RecordKey, Store, StoreError, StoreResult, Table, Wr
 /// The maximum number of HTTP headers that are reported for one queue.
 const PUSH_HEADERS_MAX: usize = 32;
 
-/// What the later steps need to know of the messages.
+/// A summary of the messages, for the later steps.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     /// The IDs of the queues that have a message which came from another queue.

@@ -101,7 +101,7 @@ pub struct Restored {
     pub users: Vec<String>,
     /// The recovery point of each namespace on this node, and what is overdue in it by this node's wall clock.
     pub paused: BTreeMap<String, PauseStatus>,
-    /// For each namespace that was converted from 0.3.0, what has changed its meaning.
+    /// The changes of meaning in each namespace that was converted from 0.3.0.
     pub converted: BTreeMap<String, Vec<Change>>,
 }
 
@@ -112,7 +112,7 @@ struct RestoredGroup {
     index: u64,
     recovery_point_ms: u64,
     voters: Members,
-    /// What has changed its meaning, if the group was converted from 0.3.0.
+    /// The changes of meaning, if the group was converted from 0.3.0.
     changes: Option<Vec<Change>>,
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use dwell_client::{Client, QueueCounts};
 use dwell_test_support::environment::{dwell_command, patient, until};
@@ -23,7 +24,7 @@ const MESSAGE_FIELDS: &str = "id body due_at expires_at published_at priority gr
 /// A node that was restored from the 0.3.0 backup, and is still paused.
 struct Converted {
     node: Fresh,
-    /// What 0.3.0 listed before the backup.
+    /// The listings that 0.3.0 printed before the backup.
     before: Value,
     /// The output of the restore.
     report: Value,
@@ -159,8 +160,9 @@ async fn check_messages(converted: &Converted, namespace: &str, before: &Value) 
 
 /// Uses each converted index.
 async fn check_lookups(converted: &Converted) {
-    let forecast = converted.output("timeline orders --within 3650d").await;
-    assert!(forecast.contains('6'), "{forecast}");
+    let client = converted.client("admin");
+    let forecast = client.forecast("orders", &[Duration::from_hours(3650 * 24)]).await.unwrap();
+    assert_eq!(forecast.due[0].messages, 6);
 
     for (command, outcome) in [
         ("recall orders --message-id rescheduled", "recalled"),
@@ -177,10 +179,9 @@ async fn check_lookups(converted: &Converted) {
     }
     assert_eq!(converted.ids("payments").await, ["dead-letter", "redriven"]);
 
-    let client = converted.client("admin");
     converted.query("queue resume paused").await;
     for queue in ["paused", "ordinary@delayed"] {
-        client.receive(queue, 1, std::time::Duration::ZERO).await.unwrap()[0].ack().await.unwrap();
+        client.receive(queue, 1, Duration::ZERO).await.unwrap()[0].ack().await.unwrap();
     }
 }
 
