@@ -51,12 +51,6 @@ impl fmt::Display for Divergence {
     }
 }
 
-impl From<Divergence> for Status {
-    fn from(divergence: Divergence) -> Status {
-        Status::failed_precondition(divergence.to_string())
-    }
-}
-
 /// A check that detects when incoming entries or snapshots conflict with this replica's committed log.
 pub(super) struct HistoryCheck {
     raft: Raft,
@@ -77,7 +71,7 @@ impl HistoryCheck {
 
     /// Checks that an append request does not conflict with locally committed entries. Requests normally start after
     /// the commit index, in which case no log lookup is needed.
-    pub(super) async fn check_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Divergence> {
+    pub(super) async fn check_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
         let Some(committed) = self.local_committed() else { return Ok(()) };
         if request.prev_log_id.is_some_and(|previous| previous == committed || previous.index > committed.index) {
             return Ok(());
@@ -110,7 +104,7 @@ impl HistoryCheck {
         vote: Vote,
         history: &LeaderHistory,
         is_loss_accepted: bool,
-    ) -> Result<(), Divergence> {
+    ) -> Result<(), Status> {
         let Some(committed) = self.local_committed() else { return Ok(()) };
         let has_conflict = self.divergence().is_some_and(|found| found.evidence == Evidence::Conflict);
         if history.has_forgotten(committed) && !has_conflict && !is_loss_accepted {
@@ -120,14 +114,17 @@ impl HistoryCheck {
         if is_compatible { Ok(()) } else { Err(self.refuse(vote, committed, Evidence::Conflict).await) }
     }
 
-    async fn refuse(&self, vote: Vote, committed: LogId, evidence: Evidence) -> Divergence {
-        let divergence = Divergence { leader: vote.leader_id.node_id, committed, evidence };
-        // Ignore the divergence if the request came from a deposed leader, whose log may legitimately contain
-        // conflicting uncommitted entries.
-        if with_raft_state(&self.raft, move |state| vote >= *state.vote_ref()).await.unwrap_or(false) {
-            *self.found.lock() = Some(divergence);
+    /// Returns the error for a request that conflicts with the local log, and records a real divergence.
+    async fn refuse(&self, vote: Vote, committed: LogId, evidence: Evidence) -> Status {
+        let leader = vote.leader_id.node_id;
+        // A deposed leader's log may legitimately contain conflicting uncommitted entries.
+        if !with_raft_state(&self.raft, move |state| vote >= *state.vote_ref()).await.unwrap_or(false) {
+            return Status::unavailable(format!("node {leader} is no longer the leader"));
         }
-        divergence
+
+        let divergence = Divergence { leader, committed, evidence };
+        *self.found.lock() = Some(divergence);
+        Status::failed_precondition(divergence.to_string())
     }
 
     fn local_committed(&self) -> Option<LogId> {

@@ -348,6 +348,6 @@ impl PeerGroup {
             let message = format!("node {from} leads a cluster that node {} does not belong to", self.node);
             return Err(Status::failed_precondition(message));
         }
-        Ok(self.history.check_append(request).await?)
+        self.history.check_append(request).await
     }
 }

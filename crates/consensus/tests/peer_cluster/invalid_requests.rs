@@ -144,6 +144,22 @@ async fn a_diverged_leader_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_uncommitted_entries_of_a_deposed_leader_are_no_divergence() {
+    let (cluster, mut client) = cluster().await;
+    still_works(&cluster).await;
+
+    let vote = Some(RaftVote { term: 0, node_id: 3, committed: true });
+    let entry = |index| encode_entry(&Entry { log_id: log_id_of(0, 3, index), payload: EntryPayload::Blank });
+    let entries = AppendEntries { vote, entries: (0..10).map(entry).collect(), ..AppendEntries::default() };
+    let parts = vec![Some(AppendPart::Begin(Route { from_node_id: 3, ..route() })), Some(AppendPart::Entries(entries))];
+
+    // Both sides log any other code as a warning.
+    let refused = append(&mut client, parts).await;
+    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+    still_works(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_votes_and_snapshots_are_refused() {
     let (cluster, mut client) = cluster().await;
     let no_vote = VoteRequest { route: Some(route()), ..VoteRequest::default() };
