@@ -169,7 +169,17 @@ impl Node {
         let archiver = Archiver::start(&config, &cluster_view, &catalog_sync, find_replica, &registry)?;
         let health_monitor = HealthMonitor::new(cluster_view.clone(), announcer.clone(), &registry)?;
         let reported = replicas.clone();
-        group.spawn(health_monitor.clone().run(move || reported.groups(), replica_health.clone(), archiver.clone()));
+        let catching_up = {
+            let replicas = replicas.clone();
+            let catalog_sync = catalog_sync.clone();
+            move || replicas.catching_up(&catalog_sync)
+        };
+        group.spawn(health_monitor.clone().run(
+            move || reported.groups(),
+            catching_up,
+            replica_health.clone(),
+            archiver.clone(),
+        ));
         let traces = Traces::start(&config, &registry)?;
         let restorer = Restorer::start(
             cluster_view.clone(),

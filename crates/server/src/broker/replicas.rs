@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use dwell_consensus::cluster::catalog_sync::{CatalogSync, NotServing};
 use dwell_consensus::group::Group;
 use dwell_consensus::types::{GroupId, NodeId};
 use parking_lot::Mutex;
@@ -161,6 +162,19 @@ impl Replicas {
             }
         }
         awaited
+    }
+
+    /// Returns the groups of the [awaited](Self::awaited) namespaces. At startup, these are all that the node hosts.
+    pub fn catching_up(&self, catalog_sync: &CatalogSync) -> Vec<GroupId> {
+        let catalog = self.cluster_view.catalog();
+        if catalog_sync.has_caught_up() {
+            return self.awaited().iter().filter_map(|name| Some(catalog.get(name)?.group_id)).collect();
+        }
+
+        // A node that has fallen back to its stored catalog cannot tell.
+        let is_starting = catalog_sync.check() == Err(NotServing::CatchingUp);
+        let node_id = self.cluster_view.system().node_id;
+        catalog.namespaces().filter(|it| is_starting && it.is_on(node_id)).map(|it| it.group_id).collect()
     }
 
     fn state(&self, group_id: GroupId) -> ReplicaState {

@@ -66,14 +66,21 @@ impl HealthMonitor {
         })
     }
 
-    /// Keeps the problems in this node's report up to date, until the system group stops.
-    pub async fn run(self, groups: impl Fn() -> Vec<Group>, replica_health: ReplicaHealth, archiver: Archiver) {
+    /// Keeps the problems in this node's report up to date, until the system group stops. `catching_up` returns the
+    /// groups whose local replicas are still catching up.
+    pub async fn run(
+        self,
+        groups: impl Fn() -> Vec<Group>,
+        catching_up: impl Fn() -> Vec<GroupId>,
+        replica_health: ReplicaHealth,
+        archiver: Archiver,
+    ) {
         let system = self.cluster_view.system();
         let mut leadership = system.leadership.clone();
         loop {
             // The handles are dropped before the wait, because a replica cannot be removed while one exists.
             let problems = own_problems(&groups(), &replica_health, &archiver);
-            system.reports.publish_problems(problems);
+            system.reports.publish_problems(Problems { catching_up_group_ids: catching_up(), ..problems });
 
             if let Ok(Err(_)) = tokio::time::timeout(REPORT_INTERVAL, leadership.changed()).await {
                 return;
@@ -180,6 +187,7 @@ impl HealthMonitor {
         let fault = problems.faults.iter().find(|fault| is_whole_cluster || fault.group_id == group_id);
         facts.replication_fault = fault.map(|fault| self.describe_fault(fault));
         facts.knows_no_leader = problems.leaderless_group_ids.contains(&group_id);
+        facts.is_catching_up = problems.catching_up_group_ids.iter().any(|id| is_whole_cluster || *id == group_id);
         if is_whole_cluster && !problems.archive_error.is_empty() {
             facts.archive_error = Some(problems.archive_error.clone());
         }

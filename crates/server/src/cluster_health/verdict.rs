@@ -34,6 +34,8 @@ pub struct MemberFacts {
     pub node_id: NodeId,
     pub is_voter: bool,
     pub knows_no_leader: bool,
+    /// Whether one of its replicas could not yet take the place of another that fails.
+    pub is_catching_up: bool,
     /// The reason why one of its replicas cannot replicate.
     pub replication_fault: Option<String>,
     /// The watermark that it has reached.
@@ -115,6 +117,9 @@ fn member_warnings(member: &MemberFacts, viewer: &Viewer<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     if member.knows_no_leader {
         warnings.push(format!("node {node_id} knows no leader"));
+    }
+    if member.is_catching_up {
+        warnings.push(format!("node {node_id} is still catching up; stop no other node"));
     }
 
     let problems = [
@@ -255,9 +260,10 @@ mod tests {
     #[test]
     fn each_problem_degrades_the_cluster_for_every_viewer_and_hides_its_details() {
         type Case = (fn(&mut Facts), &'static str);
-        let cases: [Case; 9] = [
+        let cases: [Case; 10] = [
             (|facts| facts.reachable.retain(|node_id| *node_id != 3), "node 3 is unreachable from node 1"),
             (|facts| facts.members[2].knows_no_leader = true, "node 3 knows no leader"),
+            (|facts| facts.members[2].is_catching_up = true, "node 3 is still catching up; stop no other node"),
             (|facts| facts.members[2].replication_fault = Some("secret".into()), "node 3 cannot replicate: secret"),
             (|facts| facts.members[2].exhausted = Some("secret".into()), "node 3 has reached a resource limit: secret"),
             (

@@ -67,7 +67,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
         OutputFormat::Json => print_json(&nodes, &health, &newest.draining_node_ids, &remedy)?,
         OutputFormat::Table => {
             print_health(&health, up, newest.members.len())?;
-            print(&newest.cluster_id, &nodes)?;
+            print(&newest.cluster_id, global.namespace(), &nodes)?;
             print_archive(&nodes)?;
             print_next_steps(&newest.draining_node_ids, &remedy)?;
         }
@@ -144,7 +144,7 @@ fn print_next_steps(draining: &[u64], remedy: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print(cluster_id: &str, nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
+fn print(cluster_id: &str, namespace: &str, nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
     let titles = [
         "node",
         "address",
@@ -159,7 +159,8 @@ fn print(cluster_id: &str, nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
         "format",
         "tzdb",
     ];
-    output::line(format!("cluster {}", if cluster_id.is_empty() { "(none yet)" } else { cluster_id }))?;
+    let cluster_id = if cluster_id.is_empty() { "(none yet)" } else { cluster_id };
+    output::line(format!("cluster {cluster_id}, replicas of namespace `{namespace}`"))?;
     let mut table = output::table(&titles);
     for (id, node) in nodes {
         let mut row = vec![id.to_string(), node.address.clone(), role(*id, node).to_owned()];
