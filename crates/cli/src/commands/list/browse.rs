@@ -1,6 +1,7 @@
 //! Reads the messages of one queue in order, and only as many as are listed.
 
 use std::future::ready;
+use std::time::Duration;
 
 use dwell_client::{BrowseOptions, Client, Error, ErrorReason, Filter, MessageState, StoredMessage};
 use futures::stream::{self, BoxStream};
@@ -10,6 +11,9 @@ use super::render::{Details, Printer};
 use crate::output::{self, OutputFormat};
 
 type Messages = BoxStream<'static, Result<StoredMessage, Error>>;
+
+/// The time without a match after which the user is told why nothing appears.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The states in the order in which they are listed by default.
 const ALL_STATES: [MessageState; 5] =
@@ -44,11 +48,23 @@ pub fn with_id(client: &Client, queue: &str, states: &[MessageState], id: &str) 
         .boxed()
 }
 
+async fn next(messages: &mut Messages, format: OutputFormat) -> Result<Option<StoredMessage>, Error> {
+    loop {
+        if let Ok(next) = tokio::time::timeout(NOTICE_INTERVAL, messages.try_next()).await {
+            return next;
+        }
+        output::notice(
+            format,
+            "still searching, because a filter reads every message; add --total to see the progress",
+        );
+    }
+}
+
 /// Prints the first `limit` messages.
 pub async fn print(mut printer: Printer, mut messages: Messages, limit: u32) -> anyhow::Result<()> {
     let mut listed = 0;
     while listed < limit {
-        let Some(stored) = messages.try_next().await? else { break };
+        let Some(stored) = next(&mut messages, printer.format).await? else { break };
         printer.add(stored)?;
         listed += 1;
     }
