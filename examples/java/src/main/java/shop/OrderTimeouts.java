@@ -4,11 +4,13 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import com.rabbitmq.client.amqp.AmqpException;
+import com.rabbitmq.client.amqp.AmqpException.AmqpMessageRejectedException;
 import java.time.Instant;
 import java.util.Map;
 import java.util.concurrent.CompletionException;
 import org.springframework.amqp.core.MessageBuilder;
 import org.springframework.amqp.rabbitmq.client.RabbitAmqpTemplate;
+import org.springframework.core.NestedExceptionUtils;
 import org.springframework.resilience.annotation.Retryable;
 import org.springframework.stereotype.Component;
 
@@ -37,23 +39,26 @@ public class OrderTimeouts {
 
   /** Removes the order's timeout, and returns whether that happened before a listener received it. */
   public boolean cancel(String orderId) {
-    var outcome = request("amq.dwell.recall", Map.of("x-dwell-message-id", orderId));
-    return outcome.equals("done") || outcome.equals("recalled");
+    return request("amq.dwell.recall", Map.of("x-dwell-message-id", orderId));
   }
 
   /** Moves the order's timeout, and returns whether it was still waiting. */
   public boolean reschedule(String orderId, Instant deadline) {
     Map<String, Object> headers = Map.of("x-dwell-message-id", orderId, "x-dwell-due-at", deadline.toEpochMilli());
-    return request("amq.dwell.reschedule", headers).equals("done");
+    return request("amq.dwell.reschedule", headers);
   }
 
-  private String request(String exchange, Map<String, Object> headers) {
+  private boolean request(String exchange, Map<String, Object> headers) {
     var request = MessageBuilder.withBody(new byte[0]).copyHeaders(headers).build();
-    var reply = rabbit.sendAndReceive(exchange, QUEUE, request).orTimeout(10, SECONDS).join();
-    String error = reply.getMessageProperties().getHeader("x-dwell-error");
-    if (error != null) {
-      throw new AmqpException("%s failed: %s", exchange, error);
+    try {
+      return rabbit.send(exchange, QUEUE, request).orTimeout(10, SECONDS).join();
+    } catch (CompletionException failure) {
+      // A request that ran is rejected with one word, such as "leased". Anything else is a failure to retry.
+      if (NestedExceptionUtils.getRootCause(failure) instanceof AmqpMessageRejectedException rejection
+          && rejection.getMessage().matches("[a-z_]+")) {
+        return false;
+      }
+      throw failure;
     }
-    return new String(reply.getBody(), UTF_8);
   }
 }

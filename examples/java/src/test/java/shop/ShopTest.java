@@ -1,15 +1,20 @@
 package shop;
 
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.awaitility.Awaitility.await;
 import static org.springframework.http.HttpStatus.CONFLICT;
 
+import com.rabbitmq.client.amqp.metrics.MetricsCollector;
 import java.io.IOException;
+import java.lang.reflect.Proxy;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.amqp.rabbitmq.client.RabbitAmqpTemplate;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.amqp.rabbitmq.autoconfigure.AmqpEnvironmentCustomizer;
 import org.springframework.boot.test.context.SpringBootTest;
@@ -24,6 +29,8 @@ import org.springframework.web.context.WebApplicationContext;
 @SpringBootTest(properties = {"logging.level.root=warn", "spring.main.banner-mode=off"})
 @DirtiesContext // Stops the cluster before JUnit deletes its directory.
 class ShopTest {
+  private static final AtomicInteger OPENED_CONSUMERS = new AtomicInteger();
+
   @TempDir static Path directory;
 
   @TestConfiguration
@@ -44,6 +51,14 @@ class ShopTest {
       var attempts = new AtomicInteger();
       return environment -> environment.connectionSettings()
           .addressSelector(addresses -> addresses.get(attempts.getAndIncrement() % addresses.size()));
+    }
+
+    @Bean
+    AmqpEnvironmentCustomizer countConsumers() {
+      var collector = (MetricsCollector) Proxy.newProxyInstance(
+          getClass().getClassLoader(), new Class<?>[] {MetricsCollector.class},
+          (_, method, _) -> method.getName().equals("openConsumer") ? OPENED_CONSUMERS.incrementAndGet() : null);
+      return environment -> environment.metricsCollector(collector);
     }
   }
 
@@ -72,6 +87,23 @@ class ShopTest {
     awaitStatus("twice", "UNPAID");
     assertThat(timeouts.cancel("twice")).isTrue();
     assertThat(timeouts.cancel("twice")).isTrue();
+  }
+
+  @Test
+  void requestsOpenNoReplyConsumerThatATimeoutCouldLeak(@Autowired OrderTimeouts timeouts) {
+    timeouts.schedule("lean", Instant.now().plusSeconds(3600));
+    OPENED_CONSUMERS.set(0);
+    assertThat(timeouts.reschedule("lean", Instant.now().plusSeconds(7200))).isTrue();
+    assertThat(timeouts.cancel("lean")).isTrue();
+    assertThat(OPENED_CONSUMERS).hasValue(0);
+  }
+
+  @Test
+  void aFailedRequestIsNotMistakenForAMissingTimeout(@Autowired OrderTimeouts timeouts, @Autowired RabbitAmqpTemplate rabbit) {
+    timeouts.schedule("distant", Instant.now().plusSeconds(3600));
+    var withoutRetries = new OrderTimeouts(rabbit);
+    assertThatThrownBy(() -> withoutRetries.reschedule("distant", Instant.parse("9000-01-01T00:00:00Z")))
+        .rootCause().hasMessageStartingWith("error: ");
   }
 
   @Test
