@@ -164,17 +164,19 @@ impl Replicas {
         awaited
     }
 
-    /// Returns the groups of the [awaited](Self::awaited) namespaces. At startup, these are all that the node hosts.
+    /// Returns the groups in which this node is catching up. Until the system group has caught up, these are that group
+    /// and all that the node hosts. After that, they are the groups of the [awaited](Self::awaited) namespaces.
     pub fn catching_up(&self, catalog_sync: &CatalogSync) -> Vec<GroupId> {
         let catalog = self.cluster_view.catalog();
         if catalog_sync.has_caught_up() {
             return self.awaited().iter().filter_map(|name| Some(catalog.get(name)?.group_id)).collect();
         }
 
-        // A node that has fallen back to its stored catalog cannot tell.
+        // A node that has fallen back to its stored catalog serves its namespaces, and cannot tell how far they lag.
         let is_starting = catalog_sync.check() == Err(NotServing::CatchingUp);
-        let node_id = self.cluster_view.system().node_id;
-        catalog.namespaces().filter(|it| is_starting && it.is_on(node_id)).map(|it| it.group_id).collect()
+        let system = self.cluster_view.system();
+        let hosted = catalog.namespaces().filter(|it| is_starting && it.is_on(system.node_id));
+        hosted.map(|it| it.group_id).chain([system.group_id]).collect()
     }
 
     fn state(&self, group_id: GroupId) -> ReplicaState {

@@ -187,7 +187,10 @@ impl HealthMonitor {
         let fault = problems.faults.iter().find(|fault| is_whole_cluster || fault.group_id == group_id);
         facts.replication_fault = fault.map(|fault| self.describe_fault(fault));
         facts.knows_no_leader = problems.leaderless_group_ids.contains(&group_id);
-        facts.is_catching_up = problems.catching_up_group_ids.iter().any(|id| is_whole_cluster || *id == group_id);
+        let catalog = self.cluster_view.catalog();
+        let namespace_of = |id: GroupId| catalog.by_group_id(id).map(|record| record.namespace());
+        let is_relevant = |id: &GroupId| is_whole_cluster || namespace_of(*id) == namespace_of(group_id);
+        facts.is_catching_up = problems.catching_up_group_ids.iter().any(is_relevant);
         if is_whole_cluster && !problems.archive_error.is_empty() {
             facts.archive_error = Some(problems.archive_error.clone());
         }

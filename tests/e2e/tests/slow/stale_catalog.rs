@@ -59,6 +59,24 @@ async fn a_namespace_keeps_serving_without_a_quorum_in_default() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_is_reported_until_it_has_caught_up_in_default() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let client = cluster.client();
+    let node = cluster.node(1).unwrap();
+    let warnings = async || Some(client.cluster_status(&node.client_address()).await.ok()?.health?.warnings);
+    let is_catching_up = |warning: &String| warning.starts_with("node 1 is still catching up");
+
+    cluster.kill_all().await.unwrap();
+    node.start().unwrap();
+    until("the node is reported", async || warnings().await.is_some_and(|all| all.iter().any(is_catching_up))).await;
+
+    for other in [2, 3] {
+        cluster.node(other).unwrap().start().unwrap();
+    }
+    until("the cluster is healthy", async || warnings().await.is_some_and(|all| all.is_empty())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_with_trusted_clocks_serves_when_only_its_own_majority_has_rebooted() {
     let cluster = TestCluster::start_nodes(5, &[("DWELL_TRUST_CLOCK_AT_STARTUP", "true")]).await.unwrap();
     let shop = cluster.client().with_namespace(SHOP);
