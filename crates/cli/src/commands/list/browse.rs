@@ -53,10 +53,7 @@ async fn next(messages: &mut Messages, format: OutputFormat) -> Result<Option<St
         if let Ok(next) = tokio::time::timeout(NOTICE_INTERVAL, messages.try_next()).await {
             return next;
         }
-        output::notice(
-            format,
-            "still searching, because a filter reads every message; add --total to see the progress",
-        );
+        output::notice(format, "still reading; with a filter, this can take minutes in a large queue");
     }
 }
 
