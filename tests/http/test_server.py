@@ -36,6 +36,14 @@ def start_long_poll(connection, queue):
     return response
 
 
+def test_a_response_announces_the_close_if_the_body_was_not_read(api, queue):
+    refused = api.request("POST", "/exchanges//messages", {"routing_key": queue})
+    assert (refused.status_code, refused.headers.get("Connection")) == (400, "close")
+
+    for method, json in [("POST", {"body": "read"}), ("POST", {"delay": "invalid"}), ("GET", None)]:
+        assert "Connection" not in api.request(method, f"/queues/{queue}/messages", json).headers
+
+
 def test_shutdown_answers_long_polls_and_closes_idle_connections(tmp_path):
     with Node(tmp_path, shutdown_timeout_ms="1h") as node, ExitStack() as stack:
         # This client keeps its connection open.

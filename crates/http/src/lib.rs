@@ -26,6 +26,7 @@ mod v1;
 mod management;
 mod console;
 mod metrics;
+mod keep_alive;
 mod server;
 
 pub use self::backend::{Account, Backend, Permissions, Reservation};

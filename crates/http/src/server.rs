@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::get;
 use dwell_transport::{Connection, ConnectionLimiter, Incoming};
 use futures::future::BoxFuture;
@@ -21,7 +21,7 @@ use tower::ServiceExt as _;
 use crate::backend::Backend;
 use crate::metrics::{self, Metrics};
 use crate::state::{App, Options};
-use crate::{browser_policy, console, management, proxies, v1};
+use crate::{browser_policy, console, keep_alive, management, proxies, v1};
 
 /// The default port of the HTTP API and the web console.
 pub const DEFAULT_PORT: u16 = 7604;
@@ -84,6 +84,7 @@ impl Server {
             .layer(from_fn_with_state(app.clone(), proxies::resolve))
             .layer(from_fn_with_state(app.clone(), browser_policy::enforce))
             .layer(from_fn_with_state(self.metrics, metrics::record))
+            .layer(from_fn(keep_alive::close_if_unread))
             .with_state(app)
     }
 }
