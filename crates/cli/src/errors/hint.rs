@@ -34,8 +34,8 @@ fn for_category(error: &Error) -> Option<&'static str> {
              the cluster has a leader. To send a large message over a slow link, raise --timeout."
         }
         Error::Unknown(_) => {
-            "Before retrying, check the result with `dwell queue describe QUEUE`, `dwell list QUEUE` or \
-             `dwell schedule describe SCHEDULE`."
+            "If the command makes a change, it may have taken effect in whole or in part. Check the result before you \
+             repeat it, and run `dwell status` to see whether a node has failed."
         }
         Error::ResourceExhausted(_) => "A limit was reached. Retry later, consume some messages, or raise the limit.",
         Error::Displaced => "To run both consumers, use a different --consumer-id or omit it.",

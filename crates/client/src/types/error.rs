@@ -122,6 +122,17 @@ impl Error {
         Error::from_failure(status.into())
     }
 
+    /// Returns the error of a scan whose progress stream failed with `status`, or else ended before its last item.
+    pub(crate) fn from_unfinished_scan(status: Option<&Status>) -> Error {
+        let cause = match status {
+            None => "the node ended the stream early",
+            Some(status) if is_broken_connection(status) => "the connection to the node was lost",
+            Some(status) if is_transient_code(status.code()) => status.message(),
+            Some(status) => return Error::from_status(status),
+        };
+        Error::Unknown(format!("the operation was interrupted and can be repeated: {cause}"))
+    }
+
     /// Converts the failure of a single request on a stream into an `Error`.
     pub(crate) fn from_failure(failure: Failure) -> Error {
         match (Code::from_i32(failure.code), failure.reason()) {
@@ -297,6 +308,16 @@ mod tests {
         let answer = Status::unimplemented("grpc-status header missing, mapped from HTTP status code 404");
         let error = Error::from_status(&answer);
         assert!(matches!(&error, Error::NoServer(_)), "{error:?}");
+    }
+
+    #[test]
+    fn an_interrupted_scan_can_be_repeated_and_a_refused_one_cannot() {
+        let broken = Status::from_error("h2 protocol error".into());
+        for status in [None, Some(&broken), Some(&Status::unavailable("no leader"))] {
+            let error = Error::from_unfinished_scan(status);
+            assert!(matches!(&error, Error::Unknown(text) if !text.contains("h2")), "{error:?}");
+        }
+        assert!(matches!(Error::from_unfinished_scan(Some(&Status::not_found("queue"))), Error::NotFound(_)));
     }
 
     #[test]

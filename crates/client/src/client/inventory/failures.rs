@@ -1,7 +1,6 @@
 //! Operations that explain failures: a job's attempts across queues, and groups of similar errors.
 
 use dwell_proto::v1;
-use tonic::Status;
 
 use crate::client::Client;
 use crate::types::error::Error;
@@ -35,7 +34,7 @@ impl Client {
     /// # Errors
     ///
     /// - [`Error::NotFound`] if the queue does not exist.
-    /// - [`Error::Unavailable`] if the scan was interrupted.
+    /// - [`Error::Unknown`] if the scan was interrupted. It can be repeated.
     pub async fn error_groups(
         &self,
         queue: Option<&str>,
@@ -45,11 +44,13 @@ impl Client {
         let queue = queue.unwrap_or_default().into();
         let states = states.iter().map(|&state| state.into()).collect();
         let mut responses = self.read(v1::ListErrorGroupsRequest { queue, states, retrying }).await?;
-        while let Some(response) = responses.message().await.map_err(|status| Error::from_status(&status))? {
+        while let Some(response) =
+            responses.message().await.map_err(|status| Error::from_unfinished_scan(Some(&status)))?
+        {
             if response.done {
                 return Ok(response);
             }
         }
-        Err(Error::from_status(&Status::unavailable("the scan was interrupted and can be retried")))
+        Err(Error::from_unfinished_scan(None))
     }
 }

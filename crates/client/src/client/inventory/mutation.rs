@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::client::producers::{failed_retry, new_producer, rejects_sequence};
 use crate::connection::fence::SequenceRange;
 use crate::connection::retry::{Outcome, Policy};
-use crate::types::error::{Error, is_transient};
+use crate::types::error::Error;
 
 /// The result of a recall, reschedule, expire or retry call.
 #[derive(Debug, Clone, PartialEq)]
@@ -298,11 +298,8 @@ impl Stream for BulkMutation {
                 }
                 return Poll::Ready(Some(Ok(progress)));
             }
-            Some(Err(status)) if is_transient(&status) => {
-                Error::Unknown(format!("the operation was interrupted and can be retried: {}", status.message()))
-            }
-            Some(Err(status)) => Error::from_status(&status),
-            None => Error::Unknown("the operation was interrupted and can be retried: the stream ended early".into()),
+            Some(Err(status)) => Error::from_unfinished_scan(Some(&status)),
+            None => Error::from_unfinished_scan(None),
         };
         self.steps = None;
         Poll::Ready(Some(Err(item)))

@@ -16,7 +16,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::Unknown`], as an item of the stream, if the search was interrupted. It can be repeated.
     pub async fn search(
         &self,
         queue: Option<&str>,
@@ -30,9 +31,8 @@ impl Client {
             if was_done {
                 return Ok(None);
             }
-            let update = updates.message().await.map_err(|status| Error::from_status(&status))?;
-            let update =
-                update.ok_or_else(|| Error::Unknown("the search was interrupted and can be repeated".into()))?;
+            let update = updates.message().await.map_err(|status| Error::from_unfinished_scan(Some(&status)))?;
+            let update = update.ok_or_else(|| Error::from_unfinished_scan(None))?;
             let is_done = update.done;
             Ok::<_, Error>(Some((update, (updates, is_done))))
         });
