@@ -75,6 +75,16 @@ fn become_only_node_of(node: &FakeNode, cluster: &'static str) {
 }
 
 #[tokio::test]
+async fn waiting_for_a_leader_lasts_until_the_retry_deadline() {
+    let deadline = Duration::from_millis(300);
+    let client = Client::connect_with([dead_address()], long_timeouts().retry_deadline(deadline)).unwrap();
+    let started = Instant::now();
+    let error = client.wait_for_leader().await.unwrap_err();
+    assert!(matches!(error, Error::Unavailable { deadline: reported, .. } if reported == deadline), "{error:?}");
+    assert!(started.elapsed() >= deadline);
+}
+
+#[tokio::test]
 async fn a_pinned_client_rejects_another_cluster_at_a_configured_address() {
     let first = only_node_of("ours").await;
     let second = only_node_of("ours").await;

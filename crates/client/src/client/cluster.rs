@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use dwell_proto::{metadata, v1};
 use futures::future::join_all;
+use tokio::time::Instant;
 use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 use tonic::{Code, Status};
 
 use crate::client::{Client, PAGE};
 use crate::connection::attempt_error::AttemptError;
+use crate::connection::backoff::Backoff;
 use crate::connection::channel::Channel;
 use crate::connection::retry::Policy;
 use crate::types::error::{Error, is_broken_connection};
@@ -127,7 +129,7 @@ impl Client {
             Some(_) => None,
             // Include the current leader's ID in the request, so that a retry does not transfer leadership a second
             // time.
-            None => Some(self.leader_status().await?.node_id),
+            None => Some(self.wait_for_leader().await?.node_id),
         };
         self.transfer(node_id, from_node_id).await
     }
@@ -173,6 +175,26 @@ impl Client {
             deadline: self.core.options.connect_timeout,
             cause: "no node reports a leader".into(),
         }))
+    }
+
+    /// Like [`Self::leader_status`], but retries while the cluster is unavailable, as other calls do.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unavailable`] if no leader is found within the retry deadline.
+    pub async fn wait_for_leader(&self) -> Result<v1::GetClusterStatusResponse, Error> {
+        let started = Instant::now();
+        let deadline = self.core.options.retry_deadline;
+        let mut backoff = Backoff::default();
+        loop {
+            match self.leader_status().await {
+                Err(Error::Unavailable { cause, .. }) if started.elapsed() >= deadline => {
+                    return Err(Error::Unavailable { deadline, cause });
+                }
+                Err(Error::Unavailable { .. }) => tokio::time::sleep(backoff.next_delay(None)).await,
+                status => return status,
+            }
+        }
     }
 
     /// Returns the cluster status as reported by the node at `address`, without retries or failover.
@@ -370,7 +392,7 @@ impl Client {
     }
 
     async fn digest_ahead(&self, margin: u64) -> Result<ClusterDigest, Error> {
-        let status = self.leader_status().await?;
+        let status = self.wait_for_leader().await?;
         let index = status.last_log_index + margin;
         let mut nodes = join_all(status.members.into_iter().map(async |member| {
             let result = self.state_digest(&member.client_address, Some(index)).await;

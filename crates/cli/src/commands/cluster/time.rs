@@ -63,7 +63,7 @@ pub async fn run(global: &GlobalArguments, arguments: TimeArguments) -> anyhow::
 
 /// Returns the leader's clock status.
 async fn leader_clock(client: &Client) -> anyhow::Result<ClockStatus> {
-    let status = client.leader_status().await?;
+    let status = client.wait_for_leader().await?;
     status.clock.context("the leader does not report its clock status")
 }
 

@@ -19,7 +19,7 @@ pub async fn pause(global: &GlobalArguments, queue: &str, until: Option<Time>) -
 
     // A time in the past would resume the queue. Only the cluster's clock can tell.
     let end = format_time_ms(until_ms);
-    let clock = global.client()?.leader_status().await?.clock;
+    let clock = global.client()?.wait_for_leader().await?.clock;
     let now_us = clock.and_then(|clock| clock.cluster_time_us).context("cluster time is not known yet; try again")?;
     let now_ms = now_us / 1000;
     ensure!(until_ms > now_ms, "`--until` must be in the future (got {end}, and it is {})", format_time_ms(now_ms));
