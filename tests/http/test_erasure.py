@@ -120,6 +120,14 @@ def test_the_command_succeeds_if_nothing_of_the_job_is_left(node):
     assert "no history forgotten" in node.cli("recall", "jobs", "--all", "--forget-history")
 
 
+def test_the_command_does_not_vouch_for_a_job_that_the_user_cannot_follow(node):
+    user = node.add_user(recall="jobs")
+    node.api.publish("jobs", id="stored")
+    assert "history forgotten" in node.cli("recall", "jobs", "--id", "stored", "--forget-history", auth=user)
+    with pytest.raises(AssertionError, match="may still be stored"):
+        node.cli("recall", "jobs", "--id", "unknown", "--forget-history", auth=user)
+
+
 def test_the_permission_to_purge_does_not_allow_forgetting(node):
     user, purge = node.client(node.add_user(read="jobs")), {"filter": {"states": ["ready"]}}
     user.post("/queues/jobs/bulk/recall", purge)

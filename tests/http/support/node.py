@@ -113,13 +113,13 @@ class Node:
         lines = self.monitoring.request("GET", "/metrics").text.splitlines()
         return sum(float(line.split()[-1]) for line in lines if line.startswith(f"{sample} "))
 
-    def cli(self, *arguments, stdin=""):
-        """Runs a `dwell` command as the administrator, and returns its output."""
+    def cli(self, *arguments, stdin="", auth=None):
+        """Runs a `dwell` command as the administrator, or with the name and password in `auth`. Returns its output."""
         env = {"DWELL_SERVER": self.address("client")}
         if self.ca_file:
             env["DWELL_TLS_CA"] = self.ca_file
-        if self.admin:
-            env["DWELL_USER"], env["DWELL_PASSWORD"] = self.admin
+        if auth := auth or self.admin:
+            env["DWELL_USER"], env["DWELL_PASSWORD"] = auth
         command = [os.environ["DWELL_BINARY"], "--timeout", f"{TIMEOUT}s", *arguments]
         result = subprocess.run(command, input=stdin, env=env, capture_output=True, text=True)
         assert result.returncode == 0, result.stderr

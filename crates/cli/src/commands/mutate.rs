@@ -302,9 +302,11 @@ async fn apply(
     let is_by_id = arguments.scope.message_id.is_some();
     match selector {
         Selector::Named(target) => {
-            let last_place = if forgets { forgotten::last_place(&client, &arguments.scope).await } else { None };
+            let last_place = if forgets { Some(forgotten::last_place(&client, &arguments.scope).await?) } else { None };
             let results = mutate_named(global.output, &client, target, change).await?;
-            if forgets && forgotten::have_left(&results, is_by_id) {
+            if let Some(last_place) = last_place
+                && forgotten::have_left(&results, is_by_id)
+            {
                 return forgotten::conclude_named(global.output, &client, &results, last_place).await;
             }
             conclude_named(&results, invocation, is_by_id)

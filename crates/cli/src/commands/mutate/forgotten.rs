@@ -1,7 +1,7 @@
 //! The conclusion of `recall --forget-history`, which succeeds if nothing of the jobs is left.
 
 use anyhow::{Context as _, bail, ensure};
-use dwell_client::{Client, Handle, MessageState, MutationOutcome, MutationProgress, MutationResult};
+use dwell_client::{Client, Error, Handle, MessageState, MutationOutcome, MutationProgress, MutationResult};
 use dwell_proto::v1::HistoryGap;
 use serde_json::json;
 
@@ -12,11 +12,26 @@ use crate::output::{self, OutputFormat};
 
 const UNCONFIRMED: &str = "the history is forgotten, but the job may still be stored in another queue";
 
-/// Returns the last place of the job with the selected ID. A queue remembers only its latest outcomes, so the recall may
-/// not name the job, and it deletes the events that do.
-pub async fn last_place(client: &Client, scope: &ScopeArguments) -> Option<Handle> {
-    let history = client.job_history_by_id(scope.queue.as_ref()?, scope.message_id.as_ref()?).await.ok()?;
-    history.stages.into_iter().next_back()?.handle
+/// The last place of the job with the selected ID, according to its history.
+pub enum LastPlace {
+    /// The recall selects no ID, or the queue has no history of it.
+    Unrecorded,
+    /// The user may not read the history.
+    Denied,
+    At(Handle),
+}
+
+/// Looks up a job before its recall. A queue remembers only its latest outcomes, so the recall may not name the job, and
+/// it deletes the events that do.
+pub async fn last_place(client: &Client, scope: &ScopeArguments) -> Result<LastPlace, Error> {
+    let (Some(queue), Some(message_id)) = (&scope.queue, &scope.message_id) else { return Ok(LastPlace::Unrecorded) };
+    let last_stage = match client.job_history_by_id(queue, message_id).await {
+        Ok(mut history) => history.stages.pop(),
+        Err(Error::NotFound(_)) => None,
+        Err(Error::PermissionDenied(_)) => return Ok(LastPlace::Denied),
+        Err(error) => return Err(error),
+    };
+    Ok(last_stage.and_then(|stage| stage.handle).map_or(LastPlace::Unrecorded, LastPlace::At))
 }
 
 /// Returns `true` unless a result shows that its message is still stored, or that its handle names no job.
@@ -34,11 +49,17 @@ pub async fn conclude_named(
     format: OutputFormat,
     client: &Client,
     results: &[MutationResult],
-    last_place: Option<Handle>,
+    last_place: LastPlace,
 ) -> anyhow::Result<()> {
     use MutationOutcome::{Discarded, Expired, Gone};
     let moved = results.iter().filter(|result| matches!(result.outcome, Discarded | Expired | Gone));
-    for handle in moved.map(|result| &result.handle).chain(last_place.iter().filter(|_| results.is_empty())) {
+    let unnamed = match &last_place {
+        _ if !results.is_empty() => None,
+        LastPlace::Unrecorded => None,
+        LastPlace::Denied => bail!("{UNCONFIRMED}; checking that needs the browse permission"),
+        LastPlace::At(handle) => Some(handle),
+    };
+    for handle in moved.map(|result| &result.handle).chain(unnamed) {
         for stage in client.job_history(handle).await.context(UNCONFIRMED)?.stages {
             ensure!(stage.gap() != HistoryGap::Denied, "{UNCONFIRMED}, which you may not browse");
             if let Some(stored) = stage.handle.as_ref().filter(|_| stage.state() != MessageState::Unspecified) {
