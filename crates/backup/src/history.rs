@@ -8,7 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, future};
 
 use crate::error::{Error, Result};
 use crate::objects::{Listed, Objects, intact};
-use crate::records::{ArchivedBase, GroupStatus, NodeStatus, Position, Segment};
+use crate::records::{ArchivedBase, DEFAULT_GROUP, GroupStatus, NodeStatus, Position, Segment};
 use crate::{names, segments};
 
 pub(crate) type Statuses = BTreeMap<u64, GroupStatus>;
@@ -48,9 +48,24 @@ pub(crate) async fn namespaces(objects: &Objects) -> Result<Vec<Result<ArchivedN
     let statuses = statuses(objects).await?;
     let namespaces = objects.prefetch(objects.numbered_folders(names::GROUPS).await?, move |objects, group_id| {
         let status = statuses.get(&group_id).copied();
-        async move { History::list(&objects, group_id).await?.describe(status).await }
+        async move {
+            let history = History::list(&objects, group_id).await?;
+            // An expired group loses its bases first.
+            if history.has_lost_bases(status) && objects.written(&names::expired(group_id)).await?.is_none() {
+                return Err(objects.missing(&names::bases(group_id)));
+            }
+            history.describe(status).await
+        }
     });
     Ok(namespaces.try_filter_map(future::ok).collect().await)
+}
+
+/// Returns the name of the smallest chunk in the newest base of `default`, which retention does not delete.
+pub(crate) async fn sample_chunk(objects: &Objects) -> Result<Option<String>> {
+    let Some((_, newest)) = by_index(objects, &names::bases(DEFAULT_GROUP)).await?.pop_last() else { return Ok(None) };
+    let archived: ArchivedBase = objects.read(&newest.name).await?;
+    let smallest = archived.base.chunks.iter().min_by_key(|chunk| chunk.size_bytes);
+    Ok(smallest.map(|chunk| names::chunk(&names::group(DEFAULT_GROUP), &chunk.hash)))
 }
 
 /// Returns whether the archive has neither a claim nor a base. Anything else is useless on its own, and is what nodes
@@ -141,6 +156,11 @@ impl History {
             }
         }
         History::list(objects, group_id).await
+    }
+
+    /// Returns whether the group has no base, although its log or its `status` shows that it had one.
+    pub fn has_lost_bases(&self, status: Option<GroupStatus>) -> bool {
+        self.bases.is_empty() && (!self.segments.is_empty() || status.is_some_and(|status| status.index > 0))
     }
 
     pub async fn base(&self, index: u64) -> Result<ArchivedBase> {

@@ -131,6 +131,21 @@ impl Repository {
         history::namespaces(&self.objects).await
     }
 
+    /// Passes one chunk of the archive to `check_chunk`, which decides whether this version can restore it. One cluster
+    /// writes the whole archive, so the answer holds for all of it. Succeeds if there is no archive.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unusable`] if the chunk is refused, or else why it cannot be read.
+    pub async fn check_archive_format<E: Display>(
+        &self,
+        check_chunk: impl Fn(&Bytes) -> std::result::Result<(), E>,
+    ) -> Result<()> {
+        let Some(name) = history::sample_chunk(&self.objects).await? else { return Ok(()) };
+        let chunk = self.objects.get(&name).await?;
+        let object = self.objects.location.url(&name);
+        check_chunk(&chunk).map_err(|error| Error::Unusable { object, reason: error.to_string() })
+    }
+
     /// Returns the [archived namespaces](Self::archived_namespaces), and fails if any is unreadable.
     pub async fn archive_ranges(&self) -> Result<Vec<ArchivedNamespace>> {
         self.archived_namespaces().await?.into_iter().collect()

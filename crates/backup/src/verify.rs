@@ -145,7 +145,7 @@ impl Verified {
             next = Some(archived);
         }
         let Some(oldest) = next else {
-            if !history.segments.is_empty() || status.is_some_and(|it| it.index > 0) {
+            if history.has_lost_bases(status) {
                 return Err(objects.missing(&names::bases(group_id)));
             }
             return Ok(None);

@@ -166,6 +166,13 @@ async fn a_time_after_a_step_back_needs_a_base_after_the_step() {
 }
 
 #[tokio::test]
+async fn a_namespace_that_has_lost_its_bases_is_not_left_out_of_the_list() {
+    let (repository, _, store) = archived().await;
+    store.delete(&names::base(1, 1).as_str().into()).await.unwrap();
+    assert_names(repository.archive_ranges().await, &names::bases(1));
+}
+
+#[tokio::test]
 async fn a_gap_is_listed_and_cannot_be_restored() {
     let (repository, archive, _) = archived().await;
     add_base(&archive, 1, 20, false).await;

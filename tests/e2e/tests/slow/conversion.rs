@@ -228,9 +228,13 @@ async fn a_data_directory_and_an_archive_are_refused_with_the_steps_and_left_unt
     assert!(!started.status.success());
 
     let archive = directory.join("archive");
-    let verified = backup(&["verify", archive.to_str().unwrap()]).await;
-    let restored = Fresh::new(1).restore(&archive, 1).await;
-    for error in [String::from_utf8(started.stderr).unwrap(), verified.unwrap_err(), restored.unwrap_err()] {
+    let errors = [
+        String::from_utf8(started.stderr).unwrap(),
+        backup(&["list", archive.to_str().unwrap()]).await.unwrap_err(),
+        backup(&["verify", archive.to_str().unwrap()]).await.unwrap_err(),
+        Fresh::new(1).restore(&archive, 1).await.unwrap_err(),
+    ];
+    for error in errors {
         assert!(error.contains("`dwell backup create` with 0.3.0"), "{error}");
     }
     assert!(snapshot(&directory) == before, "the files have changed");

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use dwell_backup::{ArchivedNamespace, Backup, Repository};
+use dwell_backup::{ArchivedNamespace, Backup, Error, Repository};
+use dwell_storage::state::verify_chunk;
 use serde_json::{Value, json};
 
 use crate::output::{self, Listed, OutputFormat, bytes_text};
@@ -12,30 +13,52 @@ use crate::time::format_time_ms;
 pub async fn run(format: OutputFormat, repository: &Repository) -> anyhow::Result<()> {
     let mut errors = Vec::new();
     let backups = readable(repository.backups().await?, &mut errors);
-    let archived = readable(repository.archived_namespaces().await?, &mut errors);
-    show(format, &backups, &archived)?;
+    let archived = readable(restorable_namespaces(repository).await?, &mut errors);
+    show(format, &backups, &archived, errors.is_empty())?;
     anyhow::ensure!(errors.is_empty(), "the list is incomplete: {}", errors.join("\n"));
+    if format == OutputFormat::Table && backups.len() + archived.len() > 0 {
+        output::notice(format, "this list does not check for missing or corrupt data; `dwell backup verify` does");
+    }
     Ok(())
 }
 
-fn readable<T>(results: Vec<Result<T, dwell_backup::Error>>, errors: &mut Vec<String>) -> Vec<T> {
+/// Returns the archived namespaces, or only an error if this version cannot restore the archive.
+async fn restorable_namespaces(repository: &Repository) -> Result<Vec<Result<ArchivedNamespace, Error>>, Error> {
+    match repository.check_archive_format(verify_chunk).await {
+        Ok(()) => repository.archived_namespaces().await,
+        Err(error @ Error::Unusable { .. }) => Ok(vec![Err(error)]),
+        // Damage to one object leaves other namespaces and earlier times restorable.
+        Err(error) => Ok(repository.archived_namespaces().await?.into_iter().chain([Err(error)]).collect()),
+    }
+}
+
+fn readable<T>(results: Vec<Result<T, Error>>, errors: &mut Vec<String>) -> Vec<T> {
     errors.extend(results.iter().filter_map(|result| result.as_ref().err()).map(ToString::to_string));
     results.into_iter().flatten().collect()
 }
 
-fn show(format: OutputFormat, backups: &[Backup], archived: &[ArchivedNamespace]) -> anyhow::Result<()> {
+fn show(
+    format: OutputFormat,
+    backups: &[Backup],
+    archived: &[ArchivedNamespace],
+    is_complete: bool,
+) -> anyhow::Result<()> {
     let periods: Vec<Period> = archived.iter().flat_map(periods).collect();
     if format == OutputFormat::Json {
         let backups: Vec<Value> = backups.iter().map(Backup::to_json).collect();
         let archive: Vec<Value> = periods.iter().map(Period::to_json).collect();
         return output::line(json!({ "backups": backups, "archive": archive }));
     }
-    // "No backups" would suggest that an archive cannot be restored.
-    if !backups.is_empty() || periods.is_empty() {
+    // An empty table prints "no backups" or "no archive". That would be false if something was unreadable, and the
+    // former would suggest that an archive cannot be restored.
+    if !backups.is_empty() || (is_complete && periods.is_empty()) {
         output::list(format, backups)?;
         output::line("")?;
     }
-    output::list(format, &periods)
+    if !periods.is_empty() || is_complete {
+        output::list(format, &periods)?;
+    }
+    Ok(())
 }
 
 impl Listed<5> for Backup {
