@@ -34,6 +34,8 @@ pub struct Created {
     pub backup: Backup,
     /// The amount of data written to the repository, after deduplication and compression.
     pub bytes_sent: u64,
+    /// A description of each namespace that has lost partitions, and so cannot be restored as a whole.
+    pub incomplete: Vec<String>,
 }
 
 /// Backs up the cluster into `repository`, copying from `node` where it has a replica. If `only` is set, backs up only
@@ -58,6 +60,7 @@ pub async fn create(
         cluster_id: None,
         recovery_point_ms: u64::MAX,
         paused_as_of_ms: None,
+        incomplete: Vec::new(),
         bytes_read: 0,
         reported_at: Instant::now(),
     };
@@ -85,7 +88,8 @@ pub async fn create(
         // The user may not realize that `DWELL_NAMESPACE` is set.
         report.notice(&format!("this backup contains only namespace `{name}`"));
     }
-    Ok(Created { backup, bytes_sent: repository.transferred().sent_bytes - sent_before })
+    let bytes_sent = repository.transferred().sent_bytes - sent_before;
+    Ok(Created { backup, bytes_sent, incomplete: transfer.incomplete })
 }
 
 /// Lists the Raft groups of all namespaces except `default`.
@@ -136,6 +140,7 @@ struct Transfer<'a> {
     recovery_point_ms: u64,
     /// The earliest recovery point that a paused namespace has kept.
     paused_as_of_ms: Option<u64>,
+    incomplete: Vec<String>,
     bytes_read: u64,
     reported_at: Instant,
 }
@@ -158,9 +163,8 @@ impl Transfer<'_> {
         for new in now.iter().filter(|now| bases.iter().all(|base| base.group_id != now.group_id)) {
             self.report.notice(&format!("namespace `{}` was created during the backup and is not included", new.name));
         }
-        for name in BTreeSet::from_iter(now.iter().filter_map(|group| Some(group.name.split_once('#')?.0))) {
-            incomplete(name, &now).inspect(|problem| self.report.notice(problem));
-        }
+        let partitioned = BTreeSet::from_iter(now.iter().filter_map(|group| Some(group.name.split_once('#')?.0)));
+        self.incomplete.extend(partitioned.into_iter().filter_map(|name| incomplete(name, &now)));
         bases.insert(0, system);
         Ok(bases)
     }

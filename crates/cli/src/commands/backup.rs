@@ -17,6 +17,7 @@ use serde_json::json;
 
 use self::restore::{RestoreArguments, open};
 use crate::arguments::{ConfirmArguments, GlobalArguments};
+use crate::errors::incomplete::Incomplete;
 use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
 use crate::time::parse_duration;
 
@@ -39,6 +40,8 @@ enum BackupCommand {
     /// the repository has is not sent again. Use --namespace to back up only one namespace.
     ///
     /// Credentials come from the usual `AWS_*`, `GOOGLE_*` and `AZURE_*` environment variables.
+    ///
+    /// If a namespace has lost some of its partitions, backs up the remaining ones, and exits with status 4.
     Create {
         /// Repository to create or add to: a directory, or an s3://, gs:// or az:// URL
         #[arg(long, value_name = "URL")]
@@ -106,7 +109,10 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
                  the bucket; encrypt it with --key-file, or pass --allow-unencrypted"
             );
             let created = create(global, &to, key_file.map(Key::read).transpose()?, node).await;
-            show_created(format, &created.with_context(|| format!("cannot create a backup in {to}"))?)
+            let created = created.with_context(|| format!("cannot create a backup in {to}"))?;
+            show_created(format, &created)?;
+            anyhow::ensure!(created.incomplete.is_empty(), Incomplete(created.incomplete.join("; ")));
+            Ok(())
         }
         BackupCommand::List(repository) => list::run(format, &open(&repository.url, key_file).await?).await,
         BackupCommand::Verify { repository, backup } => {

@@ -1,4 +1,4 @@
-//! The result of a command that read from an incomplete replica, or could not search every queue.
+//! The result of a command that could read only part of the data, for example from an incomplete replica.
 
 use dwell_client::IncompleteReads;
 

@@ -151,6 +151,7 @@ async fn a_salvaged_partition_is_not_taken_for_its_namespace() {
     let directory = tempfile::tempdir().unwrap();
     let repository = directory.path().to_str().unwrap();
     assert_eq!(shell.run(&format!("backup create --namespace shop --to {repository}")).await.0, Some(1));
+    assert_eq!(shell.run(&format!("backup create --to {repository}")).await.0, Some(4));
     shell.run_ok(&format!("backup create --namespace {partition} --to {repository}")).await;
     shell.run_ok(&format!("namespace restore rescued --source {partition} --from {repository} --replicas 1")).await;
     let expected = (0..30).filter(|id| dwell_partitions::partition_of_key(&id.to_string(), 3) == survivor).count();
