@@ -1583,7 +1583,7 @@ type ArchiveStatus struct {
 	RecoveryPointMs *int64 `protobuf:"varint,1,opt,name=recovery_point_ms,json=recoveryPointMs,proto3,oneof" json:"recovery_point_ms,omitempty"`
 	// The age of the oldest recovery point. For a namespace without one, the time for which the node has led it.
 	LagMs int64 `protobuf:"varint,2,opt,name=lag_ms,json=lagMs,proto3" json:"lag_ms,omitempty"`
-	// The reason that the node cannot update the archive. Empty if it can.
+	// The reason that the node cannot update the archive, or that it lags too far behind. Empty if neither is the case.
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	// The number of gaps that the node has found since it started. Times within a gap cannot be restored.
 	Gaps          uint64 `protobuf:"varint,4,opt,name=gaps,proto3" json:"gaps,omitempty"`

@@ -109,7 +109,7 @@ impl Archiver {
 
     /// Returns this node's status, or `None` if there is no archive.
     pub fn status(&self) -> Option<v1::ArchiveStatus> {
-        self.0.as_ref().map(|context| context.progress.summary())
+        self.0.as_ref().map(|context| context.progress.summary(context.lag_max()))
     }
 }
 

@@ -18,6 +18,10 @@ const FIRST_BASES_MAX: usize = 3;
 /// A changing namespace gets at least this many bases per retention period. Data expires a whole base at a time, so this
 /// bounds how long it outlives the period.
 const BASES_PER_RETENTION: u32 = 7;
+/// The number of upload intervals by which the archive may lag. That is twice its normal maximum.
+const LAG_INTERVALS_MAX: u32 = 10;
+/// The lag that is acceptable with any interval, because one slow request can cause it.
+const LAG_ACCEPTED: Duration = Duration::from_secs(20);
 
 /// The shared state of a node's archiver.
 pub struct Context {
@@ -58,6 +62,11 @@ impl Context {
             first_bases: Semaphore::new(FIRST_BASES_MAX),
             renewals: Semaphore::new(1),
         })
+    }
+
+    /// Returns the age of the recovery point above which the archive is reported as behind.
+    pub fn lag_max(&self) -> Duration {
+        LAG_ACCEPTED.max(self.interval * LAG_INTERVALS_MAX)
     }
 
     /// Subscribes to the archive to which a group's log may be written.

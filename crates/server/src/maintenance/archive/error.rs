@@ -1,5 +1,7 @@
 //! The errors of the archiver.
 
+use std::time::Duration;
+
 use dwell_consensus::maintenance::backup::BackupError;
 
 /// An error that keeps the archive from advancing.
@@ -17,6 +19,12 @@ pub enum ArchiveError {
     Forked {
         /// The repository's URL or path.
         location: String,
+    },
+    /// No request has failed, but the recovery point is too old.
+    #[error("the archive is more than {} s behind; check whether its store is slow or hangs", lag_max.as_secs())]
+    Behind {
+        /// The greatest acceptable age.
+        lag_max: Duration,
     },
     /// The Raft log is unreadable.
     #[error("failed to read the Raft log: {0}")]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dwell_backup::GroupStatus;
 use dwell_consensus::clock::ClusterClock;
@@ -78,6 +79,15 @@ impl State {
             Some(point_ms) => seen_ms.saturating_sub(point_ms),
             None => since.elapsed().as_millis() as u64,
         })
+    }
+
+    /// Returns whether a group that this node leads lags by more than `lag_max`. A new leader gets that long to learn and
+    /// advance the recovery point.
+    fn is_behind(&self, now_ms: u64, lag_max: Duration) -> bool {
+        let settled = self.replicas.iter().filter(|(_, (leads, since))| *leads && since.elapsed() > lag_max);
+        settled
+            .filter_map(|(group_id, _)| self.lag_ms(*group_id, now_ms))
+            .any(|lag_ms| Duration::from_millis(lag_ms) > lag_max)
     }
 
     fn merge(&mut self, status: GroupStatus) {
@@ -202,15 +212,20 @@ impl Progress {
         state.replicas.keys().filter_map(|group_id| state.lag_ms(*group_id, now_ms)).max().unwrap_or(0)
     }
 
-    /// Returns the progress of the groups that this node leads.
-    pub fn summary(&self) -> v1::ArchiveStatus {
+    /// Returns the progress of the groups that this node leads. A lag above `lag_max` counts as an error, because a store
+    /// that is slow or hangs causes no other.
+    pub fn summary(&self, lag_max: Duration) -> v1::ArchiveStatus {
         let now_ms = self.clock.now_ms();
         let state = self.state.lock();
         let led = || state.replicas.iter().filter(|(_, (leads, _))| *leads).map(|(group_id, _)| *group_id);
         let lag_ms = led().filter_map(|group_id| state.lag_ms(group_id, now_ms)).max().unwrap_or(0) as i64;
         let recovery_point_ms =
             led().map(|group_id| state.point_ms(group_id)).min().flatten().map(|at_ms| at_ms as i64);
-        let error = state.errors.values().next().map(|(error, _)| error.clone()).unwrap_or_default();
+        let error = match state.errors.values().next() {
+            Some((error, _)) => error.clone(),
+            None if state.is_behind(now_ms, lag_max) => ArchiveError::Behind { lag_max }.to_string(),
+            None => String::new(),
+        };
         v1::ArchiveStatus { recovery_point_ms, lag_ms, error, gaps: self.gaps.get() }
     }
 }
@@ -229,5 +244,21 @@ mod tests {
             state.replicas.insert(1, (leads, Instant::now()));
             assert_eq!(state.lag_ms(1, 1000), Some(lag_ms));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_is_behind_once_it_has_had_time_to_catch_up() {
+        let lag_max = Duration::from_secs(20);
+        let mut state = State::default();
+        state.merge(GroupStatus { group_id: 1, index: 5, recovery_point_ms: 1000 });
+        state.replicas.insert(1, (true, Instant::now()));
+        assert!(!state.is_behind(60_000, lag_max));
+
+        tokio::time::advance(2 * lag_max).await;
+        assert!(state.is_behind(60_000, lag_max));
+        assert!(!state.is_behind(21_000, lag_max));
+
+        state.stored.clear();
+        assert!(state.is_behind(21_000, lag_max), "the first base is still missing");
     }
 }
