@@ -34,7 +34,7 @@ const (
 	// The message is leased to a consumer and was not changed.
 	MutationOutcome_MUTATION_OUTCOME_LEASED MutationOutcome = 2
 	// Either the message belongs to another queue, or it was removed and the reason is no longer known. A queue records
-	// the reason only for the 1,024 most recently removed messages.
+	// the reason only for the most recently removed messages: at least 1,024 of them.
 	MutationOutcome_MUTATION_OUTCOME_GONE MutationOutcome = 3
 	// The sequence number was never assigned, or the queue has no record of the `message_id`.
 	MutationOutcome_MUTATION_OUTCOME_UNKNOWN MutationOutcome = 4
@@ -58,6 +58,8 @@ const (
 	MutationOutcome_MUTATION_OUTCOME_ROUTED MutationOutcome = 11
 	// The message was recalled while it waited for another attempt. A handler had received the job and returned it, so it
 	// may have had effects. Later requests for a message that was recalled this way get this outcome.
+	//
+	// A recall also has this outcome for a restored message that was due before the restore, whose delivery may be lost.
 	MutationOutcome_MUTATION_OUTCOME_RETRY_CANCELLED MutationOutcome = 12
 	// The job has failed. A recall has removed it. A reschedule or an expiry has left it unchanged, because only a retry
 	// revives a failed job.

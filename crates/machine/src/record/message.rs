@@ -225,7 +225,7 @@ pub(crate) struct Ticket {
     #[prost(uint64, tag = "30")]
     pub debounced_since_ms: u64,
     /// Whether a handler received the job before its current series of attempts: in another queue, before a retry or
-    /// an export, or as a message that this one replaced or succeeded.
+    /// an export, or as a message that this one replaced or succeeded. It is also set if a restore may have lost a delivery.
     #[prost(bool, tag = "34")]
     pub received_earlier: bool,
     /// Whether the job was imported after a handler had received it. Its group was waiting for it then, and does so

@@ -312,6 +312,19 @@ pub(crate) struct QueueRecord {
     pub stalled_retries: u64,
     #[prost(message, optional, tag = "77")]
     pub abandonment: Option<AbandonmentRecord>,
+    #[prost(message, optional, tag = "78")]
+    pub lost_deliveries: Option<LostDeliveriesRecord>,
+}
+
+/// The messages that may have been delivered in log entries that the latest restore has lost.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct LostDeliveriesRecord {
+    /// The highest sequence number in the restored data.
+    #[prost(uint64, tag = "1")]
+    pub last_sequence: u64,
+    /// The time at which the restored data got its first leader. The lost entries are older.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
 }
 
 /// The last time that a queue dropped or dead-lettered a message that had not succeeded.

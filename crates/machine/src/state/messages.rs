@@ -36,6 +36,11 @@ pub(crate) struct Located {
 }
 
 impl Located {
+    /// Describes a scheduled or ready message, given its stored ticket.
+    fn waiting(queue: &Queue, state: MessageState, position: Position, ticket: Ticket) -> Located {
+        Located { state, position, ticket: queue.with_lost_delivery(position, ticket) }
+    }
+
     /// Returns whether a retry applies to the message.
     pub fn can_retry(&self) -> bool {
         self.has_failed() || self.ticket.is_dead_letter && !self.state.is_parked()
@@ -157,7 +162,9 @@ fn locate_at(
         None => queue.ready.get(store, priority, ranked)?.map(|ticket| (MessageState::Ready, ticket)),
     };
     // The row can belong to a replacement that has inherited the rank.
-    Ok(found.filter(|it| it.1.rank_offset == rank_offset).map(|(state, ticket)| Located { state, position, ticket }))
+    Ok(found
+        .filter(|it| it.1.rank_offset == rank_offset)
+        .map(|(state, ticket)| Located::waiting(queue, state, position, ticket)))
 }
 
 /// Locates a message from a row that [`super::Contents::scan`] returned for `table`. The row is read again, because the caller
@@ -176,5 +183,5 @@ pub fn locate_by_index(
         Table::Due => (MessageState::Scheduled, queue.due.get(store, priority()?, position)?),
         _ => return locate_parked(store, queue, position.sequence),
     };
-    Ok(ticket.map(|ticket| Located { state, position: position.unranked(ticket.rank_offset), ticket }))
+    Ok(ticket.map(|ticket| Located::waiting(queue, state, position.unranked(ticket.rank_offset), ticket)))
 }

@@ -209,6 +209,11 @@ impl Meta {
         is_new
     }
 
+    /// Returns whether the data was restored, and no leader has advanced its IDs since.
+    pub fn awaits_first_leader(&self) -> bool {
+        self.0.restore.is_some_and(|restore| restore.resumable_until_ms == 0)
+    }
+
     /// Advances all counters past the IDs that may have been issued in lost log entries.
     pub fn advance_ids(&mut self, command: &AdvanceIds, clock: &Clock) {
         let mut floor = command.wall_ms.saturating_mul(1000) % TIME_ID_END;

@@ -22,10 +22,10 @@ use super::timers::Timers;
 use super::user_quotas::Account;
 use crate::command::{Content, HistorySettings, Overflow, PUSH_QUEUE_HEADER, QueueSettings, has_push_headers};
 use crate::record::{
-    AbandonmentRecord, AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, PushRecord, QueueKind,
-    QueueRecord, ThrottleRecord, Ticket, Totals,
+    AbandonmentRecord, AppliedPolicies, Counts, DeathRecord, EndingRecord, HistoryEvent, LostDeliveriesRecord,
+    PushRecord, QueueKind, QueueRecord, ThrottleRecord, Ticket, Totals,
 };
-use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
+use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, corrupt, key};
 use dedupe::DedupeIndex;
 use due_rows::DueRows;
 use failed::FailedIndex;
@@ -57,6 +57,7 @@ pub(crate) struct Queue {
     dead_letters: u64,
     stalled_retries: u64,
     abandonment: Option<AbandonmentRecord>,
+    pub lost_deliveries: Option<LostDeliveriesRecord>,
     /// The number of scheduled messages.
     scheduled: u64,
     conditional: u64,
@@ -179,6 +180,7 @@ impl Queue {
             dead_letters: row.dead_letters,
             stalled_retries: row.stalled_retries,
             abandonment: row.abandonment,
+            lost_deliveries: row.lost_deliveries,
             scheduled: row.counts.scheduled,
             conditional: row.conditional,
             bytes: row.counts.bytes,
@@ -254,6 +256,7 @@ impl Queue {
             dead_letters: self.dead_letters,
             stalled_retries: self.stalled_retries,
             abandonment: self.abandonment,
+            lost_deliveries: self.lost_deliveries,
         }
     }
 
@@ -678,6 +681,20 @@ impl Queue {
     /// Returns whether this is a delay queue of an AMQP client, provided that its messages expire.
     pub fn may_delay(&self) -> bool {
         self.settings.amqp.is_some() && self.settings.dead_letter.is_some() && !self.has_had_workers()
+    }
+
+    /// Marks the ticket of the message at `position` as received if a restore may have lost its delivery.
+    ///
+    /// A restore cannot rewrite millions of tickets in one log entry. Each is marked instead when it is looked up, and
+    /// when its message passes to another queue.
+    #[inline]
+    pub fn with_lost_delivery(&self, position: Position, mut ticket: Ticket) -> Ticket {
+        if let Some(lost) = self.lost_deliveries.filter(|lost| position.sequence <= lost.last_sequence) {
+            let is_delayed_by_ttl = self.may_delay() && ticket.expires_at_ms != 0;
+            let deliverable_at_ms = if is_delayed_by_ttl { ticket.expires_at_ms } else { position.due_at_ms };
+            ticket.received_earlier |= deliverable_at_ms < lost.until_ms;
+        }
+        ticket
     }
 
     /// Adds an event to the history of any message, unless the history is disabled.

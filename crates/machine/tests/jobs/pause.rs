@@ -3,6 +3,7 @@
 use dwell_machine::*;
 
 use super::fixture::*;
+use super::held::{delayed, later};
 
 const YEAR_MS: u64 = 365 * 24 * HOUR_MS;
 
@@ -116,9 +117,65 @@ fn an_accepted_loss_pauses_as_of_the_last_surviving_entry() {
     let paused =
         PauseStatus { recovery_point_ms: 7, messages_due: 3, messages_expiring: 1, schedules_due: 0, exact: true };
     assert_eq!((status(&node, true), node.runs.len()), (Some(paused), 0));
-    assert_eq!(node.recall("recalled"), [MutationOutcome::Done]);
+    assert_eq!(node.recall("recalled"), [MutationOutcome::RetryCancelled]);
     resume(&mut node);
     assert_eq!(node.bodies(), ["kept"]);
+}
+
+/// Restores the node's data, and starts its first leader a year later.
+fn restore_and_elect(node: &mut Node) {
+    restore(node);
+    node.apply(Command::AdvanceIds(AdvanceIds { wall_ms: node.machine.now_ms(), term: 1, ..Default::default() }));
+}
+
+#[test]
+fn a_recall_does_not_deny_a_delivery_that_may_be_lost() {
+    use MutationOutcome::{Done, RetryCancelled};
+
+    let losses: [fn(&mut Node); 2] = [restore_and_elect, |node| accept_loss(node, 1)];
+    for lose in losses {
+        let mut node = Node::plain();
+        node.apply(declare("other", QueueSettings::default()));
+        let due_in = |id, delay_ms| PublishMessage { delay_ms, ..named(id) };
+        node.publish(["overdue", "postponed", "replaced", "moved"].map(|id| due_in(id, 100)));
+        node.publish([named("ready"), due_in("future", 2 * YEAR_MS), due_in("hastened", 2 * YEAR_MS)]);
+        lose(&mut node);
+
+        node.publish([named("new")]);
+        node.mutate("postponed", postpone(HOUR_MS), false);
+        node.mutate("hastened", postpone(0), false);
+        node.upsert(PublishMessage { on_conflict: replacing("", 0).on_conflict, ..due_in("replaced", HOUR_MS) });
+        // A later leader has lost nothing.
+        node.apply(Command::AdvanceIds(AdvanceIds { wall_ms: 3 * YEAR_MS, term: 9, ..Default::default() }));
+        resume(&mut node);
+        node.reopen();
+
+        for id in ["ready", "overdue", "postponed", "replaced"] {
+            assert_eq!(node.recall(id), [RetryCancelled], "{id}");
+        }
+        for id in ["future", "hastened", "new"] {
+            assert_eq!(node.recall(id), [Done], "{id}");
+        }
+        node.bulk(move_all(QUEUE, "other"));
+        assert_eq!(node.bulk(Command::MutateMatching(all_of("other", RECALL))).retries_cancelled, 1);
+    }
+}
+
+#[test]
+fn a_delivery_that_may_be_lost_is_remembered_through_delayed_exchanges_and_delay_queues() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    node.apply(declare("delay", QueueSettings { amqp: Some(AmqpSettings::default()), ..dead_letters_to(QUEUE) }));
+    let expiring = |id, ttl_ms| PublishMessage { routing_key: "delay".into(), ttl_ms, ..named(id) };
+    node.publish([later(named("routed"), 100), later(named("held"), 2 * YEAR_MS)]);
+    node.publish([expiring("expired", 100), expiring("waiting", 2 * YEAR_MS)]);
+    restore_and_elect(&mut node);
+    resume(&mut node);
+
+    assert_eq!(node.view().counts.ready, 2);
+    assert_eq!(node.recall("routed"), [MutationOutcome::RetryCancelled]);
+    assert_ne!(node.recall("expired"), [MutationOutcome::Done]);
+    assert_eq!(node.recall("held"), [MutationOutcome::Done]);
+    assert_eq!(node.mutate_in("delay", "waiting", RECALL, false), [MutationOutcome::Done]);
 }
 
 #[test]

@@ -527,7 +527,9 @@ async fn a_client_outlives_two_restores_and_its_old_ids_match_nothing_new() {
         for handle in &lost {
             assert_eq!(client.recall(Target::handle(handle)).await.unwrap().outcome(), MutationOutcome::Gone);
         }
-        assert_eq!(client.recall(Target::handle(&saved)).await.unwrap().outcome(), MutationOutcome::Done);
+        // The message was ready, so a restore may have lost its delivery.
+        let removed = if restores == 0 { MutationOutcome::Done } else { MutationOutcome::RetryCancelled };
+        assert_eq!(client.recall(Target::handle(&saved)).await.unwrap().outcome(), removed);
         assert_eq!(client.queue_counts(LATER).await.unwrap().ready, 2);
         lost.extend(new.into_iter().map(|published| published.handle));
         if restores == 2 {

@@ -64,7 +64,7 @@ impl Verb {
         use MutationOutcome as Outcome;
         match (self, outcome) {
             (_, Outcome::Done) => self.done(),
-            (Verb::Recall, Outcome::RetryCancelled) => "retry cancelled: removed, but a handler had received it",
+            (Verb::Recall, Outcome::RetryCancelled) => "retry cancelled: removed, but a handler may have received it",
             (Verb::Recall, Outcome::Failed) => "removed, but it had already failed",
             (Verb::Retry, Outcome::Expired) => "skipped: its deadline has passed (publish it again)",
             (Verb::Retry, Outcome::Replaced) => "skipped: another message with the same ID takes its place",

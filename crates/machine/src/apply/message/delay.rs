@@ -39,7 +39,7 @@ pub fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: &Ticket) -
     let position = Position { due_at_ms: timer.at_ms, sequence: timer.sequence }.unranked(ticket.rank_offset);
     if ticket.is_expired(position.due_at_ms) {
         unschedule(step, timer.queue, position, ticket);
-        return removal::expire(step, timer.queue, position.sequence, ticket).map(|()| false);
+        return removal::expire(step, timer.queue, position, ticket).map(|()| false);
     }
     step.applied.released.push(Released { queue: timer.queue, due_ms: timer.at_ms });
     if ticket.routes_due {
@@ -75,5 +75,5 @@ fn release_held(
     } else {
         unschedule(step, queue_id, position, ticket);
     }
-    removal::end(step, queue_id, position.sequence, ticket, Removal::Routed)
+    removal::end_at(step, queue_id, position, ticket, Removal::Routed)
 }

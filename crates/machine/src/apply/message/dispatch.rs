@@ -33,7 +33,7 @@ pub fn admit(
         Origin::ReleasedInPlace => (true, None),
     };
     if ticket.is_expired(step.clock.now_ms()) || ticket.zero_ttl && expires_on_arrival(&step.queues[queue_id], ticket) {
-        return removal::expire(step, queue_id, position.sequence, ticket);
+        return removal::expire(step, queue_id, position, ticket);
     }
     // Each new message allows one more to be trimmed, so that publishers cannot outpace a length limit.
     step.budget.trimmed = step.budget.trimmed.saturating_sub(1);
@@ -182,7 +182,7 @@ pub fn take_next(
             None => break,
             Some(Next::Ungrouped(priority)) => match queue.ready.pop(step.store, &mut queue.garbage, priority)? {
                 Some((position, ticket)) if ticket.is_expired(now_ms) => {
-                    removal::expire(step, queue_id, position.sequence, &ticket)?
+                    removal::expire(step, queue_id, position, &ticket)?
                 }
                 Some((position, ticket)) if ticket.delivered_bytes() > bytes_max => {
                     queue.ready.insert(step.store, position, ticket);
@@ -201,7 +201,7 @@ pub fn take_next(
                     }
                     step.budget.expired += 1;
                     ready::remove(step, queue_id, position, &ticket)?;
-                    removal::expire(step, queue_id, position.sequence, &ticket)?;
+                    removal::expire(step, queue_id, position, &ticket)?;
                 }
                 Some((_, ticket)) if ticket.delivered_bytes() > bytes_max => break,
                 Some((position, ticket)) => {

@@ -125,7 +125,7 @@ fn evict(step: &mut Step<'_, impl Store>, queue_id: u64, priority: u8, removal: 
         return Ok(());
     };
     ready::remove(step, queue_id, position, &ticket)?;
-    removal::end(step, queue_id, position.sequence, &ticket, removal)
+    removal::end_at(step, queue_id, position, &ticket, removal)
 }
 
 /// Evicts ready messages to make room for a new message. Returns whether the new message fits.

@@ -6,7 +6,7 @@ use crate::record::{
     QueueKind, Ticket, Totals,
 };
 use crate::state::{Queue, last_failures, message_records, versions};
-use crate::store::{Store, StoreResult};
+use crate::store::{Position, Store, StoreResult};
 
 /// The reason that a message is removed from its queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,8 +206,20 @@ pub fn erase_forwarded(
 }
 
 /// Removes a message whose TTL has expired.
-pub fn expire(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
-    end(step, queue_id, sequence, ticket, Removal::Died(DeathReason::Expired))
+pub fn expire(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: &Ticket) -> StoreResult<()> {
+    end_at(step, queue_id, position, ticket, Removal::Died(DeathReason::Expired))
+}
+
+/// Like [`end`], for a message that was taken from an index, and may pass to another queue.
+pub fn end_at(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    position: Position,
+    ticket: &Ticket,
+    removal: Removal,
+) -> StoreResult<()> {
+    let ticket = step.queues[queue_id].with_lost_delivery(position, *ticket);
+    end(step, queue_id, position.sequence, &ticket, removal)
 }
 
 #[inline]

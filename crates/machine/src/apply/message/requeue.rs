@@ -91,7 +91,7 @@ pub fn requeue(
     } else if lease.successor != 0 {
         reschedule::yield_to_successor(step, queue_id, sequence, &ticket, lease.successor)
     } else if is_expired {
-        removal::expire(step, queue_id, sequence, &ticket)
+        removal::expire(step, queue_id, Position { due_at_ms: lease.due_at_ms, sequence }, &ticket)
     } else {
         // The expiry timer has a copy of the ticket, which has changed.
         step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;

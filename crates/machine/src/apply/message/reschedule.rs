@@ -60,7 +60,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     message_records::relocate(step.store, queue_id, to, &mut ticket);
     let disarmed = Ticket { expires_at_ms: 0, ..ticket };
     if ticket.is_expired(step.clock.now_ms()) {
-        removal::expire(step, queue_id, to.sequence, &disarmed)?;
+        removal::expire(step, queue_id, to, &disarmed)?;
     } else if !is_due || awaits_release || delay::must_follow_release(step, queue_id, to, &ticket)? {
         delay::schedule(step, queue_id, to, &ticket);
     } else if ticket.routes_due {

@@ -27,5 +27,5 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord
         // Dispatch stops after a limited number of expired messages, so it may have more to do.
         step.scratch.unblocked.insert(timer.queue);
     }
-    removal::expire(step, timer.queue, timer.sequence, &row.ticket)
+    removal::expire(step, timer.queue, position, &row.ticket)
 }
