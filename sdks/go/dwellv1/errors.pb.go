@@ -26,8 +26,9 @@ const (
 // The machine-readable cause of an error. Reasons are stable, whereas error messages can change in any release.
 //
 // Every error status carries a `google.rpc.ErrorInfo` in `grpc-status-details-bin`. Its domain is `dwell`, its reason
-// is one of these names without the prefix `ERROR_REASON_`, and its metadata has the keys that the reason lists. If a
-// field is invalid, a `google.rpc.BadRequest` names it. Within a stream, a `Failure` carries the same information.
+// is one of the names below without the prefix `ERROR_REASON_`, and its metadata has the keys that the reason lists. If
+// a field is invalid, a `google.rpc.BadRequest` names it. Within a stream, an error is sent as a `Failure` message with
+// the same information.
 //
 // Each reason has one gRPC status code: its number divided by 1,000. Handle an unknown reason by its status code.
 type ErrorReason int32
