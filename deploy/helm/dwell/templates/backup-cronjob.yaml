@@ -28,6 +28,15 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
+      # This status means that a namespace has lost partitions. A retry would only write another such backup. Nothing is
+      # pruned, which preserves the backups that have the whole namespace.
+      podFailurePolicy:
+        rules:
+          - action: FailJob
+            onExitCodes:
+              containerName: create
+              operator: In
+              values: [4]
       # A Job that cannot start must fail eventually, or it would silently block all later backups.
       activeDeadlineSeconds: 86400
       template:
