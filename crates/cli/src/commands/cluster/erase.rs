@@ -66,7 +66,7 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the first error that keeps a node from updating the archive, and so from pruning it.
+/// Returns the first error that keeps a node from updating the archive, which may also delay its pruning.
 async fn archive_error(client: &Client, members: &[Member]) -> Option<String> {
     let statuses = join_all(members.iter().map(|member| timeout(SILENCE_MAX, client.member_status(member)))).await;
     statuses.into_iter().flatten().flatten().find_map(|status| {
@@ -83,7 +83,9 @@ fn print_remaining(
 ) -> anyhow::Result<()> {
     let archived_until_ms = archived_until_ms.filter(|_| archive_error.is_none());
     let until = archived_until_ms.map(|at_ms| format!("{} if the store stays reachable", format_time_ms(at_ms)));
-    let until = until.or(archive_error.map(|error| format!("you delete it, because it is not pruned while {error}")));
+    let until = until
+        .or(archive_error
+            .map(|error| format!("you delete it, or at some time after it has recovered, because {error}")));
     let archive = until.map(|until| ("archive", format!("deleted messages, until {until}")));
     let earlier = (
         "earlier archives",
