@@ -52,7 +52,7 @@ const (
 	OutcomeLeased         Outcome = "leased"          // A consumer holds the message, so it was not changed.
 	OutcomeHeld           Outcome = "held"            // A delayed exchange holds the message, so it was not changed.
 	OutcomeRevoked        Outcome = "revoked"         // The message was changed, but a handler may have processed it.
-	OutcomeRetryCancelled Outcome = "retry_cancelled" // The message was recalled, but a handler had received and returned it.
+	OutcomeRetryCancelled Outcome = "retry_cancelled" // The message was recalled, but a handler had returned it, or a restore may have lost its delivery.
 	OutcomeFailed         Outcome = "failed"          // The job has failed. A recall has removed it; other calls have not changed it.
 	OutcomeRecalled       Outcome = "recalled"        // The message was already recalled, before any handler received it.
 	OutcomeReplaced       Outcome = "replaced"        // The message was already replaced.

@@ -28,6 +28,7 @@ export type MessageRef = string | Handle | { handle: Handle };
  *   where `"done"` speaks only of the held messages. Other messages with the ID may have been changed, or have run.
  * - `"revoked"`: the operation ended a lease, or recalled a message that had lost one, so a handler may be running.
  * - `"retry_cancelled"`: the message was recalled while it waited for another attempt, so a handler had received it.
+ *   This is also the outcome if a restore may have lost its delivery.
  * - `"failed"`: the job has failed. A recall has removed it, and a reschedule or an expiry has left it unchanged.
  * - `"acknowledged"`, `"recalled"`, `"replaced"`, `"expired"`, `"discarded"`: the message was already removed. For a
  *   retry, `"expired"` and `"replaced"` mean that the job stays where it is.

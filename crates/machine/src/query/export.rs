@@ -273,7 +273,7 @@ impl Scan<'_> {
         Ok(Some(Exported {
             omission,
             ttl_from_ms,
-            was_received: self.outlook.was_received(predicted.as_ref().unwrap_or(&found)),
+            was_received: found.ticket.delivery_lost || self.outlook.was_received(predicted.as_ref().unwrap_or(&found)),
             is_unique: ticket.dedupe == i32::from(DedupeKind::Unique) && !view.record.dedupe_id.is_empty(),
             awaits_routing,
             on_conflict: record.on_conflict_in(at.queue).filter(|_| awaits_routing),

@@ -225,7 +225,7 @@ pub(crate) struct Ticket {
     #[prost(uint64, tag = "30")]
     pub debounced_since_ms: u64,
     /// Whether a handler received the job before its current series of attempts: in another queue, before a retry or
-    /// an export, or as a message that this one replaced or succeeded. It is also set if a restore may have lost a delivery.
+    /// an export, or as a message that this one replaced or succeeded.
     #[prost(bool, tag = "34")]
     pub received_earlier: bool,
     /// Whether the job was imported after a handler had received it. Its group was waiting for it then, and does so
@@ -257,6 +257,9 @@ pub(crate) struct Ticket {
     /// `stalled_retries`.
     #[prost(bool, tag = "42")]
     pub is_stalled_retry: bool,
+    /// Whether a restore may have lost a delivery of the job. This affects only what a recall or an export reports.
+    #[prost(bool, tag = "43")]
+    pub delivery_lost: bool,
 }
 
 impl Ticket {
@@ -297,9 +300,14 @@ impl Ticket {
         self.delivery_count > 0 || self.requeued > 0
     }
 
-    /// Returns whether any handler may ever have received the job.
+    /// Returns whether any handler may ever have received the job, according to the log entries that have survived.
     pub fn was_received(&self) -> bool {
         self.was_delivered() || self.received_earlier || self.lease_lost
+    }
+
+    /// Returns whether a recall must not claim that no handler has received the job.
+    pub fn may_be_received(&self) -> bool {
+        self.was_received() || self.delivery_lost
     }
 
     /// Returns whether the message has been leased before, or a handler may still be running one that it replaced.

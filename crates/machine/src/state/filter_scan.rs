@@ -314,13 +314,13 @@ impl<'a> FilterScan<'a> {
     /// Examines the recall of a held message whose job lives on in newer messages. It counts as they do, and is skipped
     /// if they stay to run in its place. A scan of the holding queue itself never skips it, so a purge empties that queue.
     fn visit_replaced(&mut self, context: &mut Context<'_, impl StoreRead>, change: Change) -> StoreResult<Visit> {
-        let mut may_be_received = change.found.ticket.was_received();
+        let mut may_be_received = change.found.ticket.may_be_received();
         let mut destinations_that_run_it = 0;
         for Replacements { queue_id, stored, has_received_one } in change.replacements.iter().flatten() {
             let mut stays = false;
             for found in stored {
                 stays |= !self.also_recalls(context, *queue_id, found)?;
-                may_be_received |= found.state == MessageState::Leased || found.ticket.was_received();
+                may_be_received |= found.state == MessageState::Leased || found.ticket.may_be_received();
             }
             may_be_received |= *has_received_one || stays;
             destinations_that_run_it += usize::from(stays);

@@ -36,8 +36,8 @@ pub(crate) struct Located {
 }
 
 impl Located {
-    /// Describes a scheduled or ready message, given its stored ticket.
-    fn waiting(queue: &Queue, state: MessageState, position: Position, ticket: Ticket) -> Located {
+    /// Describes a message that is not leased, given its stored ticket.
+    fn unleased(queue: &Queue, state: MessageState, position: Position, ticket: Ticket) -> Located {
         Located { state, position, ticket: queue.with_lost_delivery(position, ticket) }
     }
 
@@ -73,10 +73,9 @@ pub fn read_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> Stor
 
 /// Locates a message. Returns `None` unless it is retained or failed.
 pub fn locate_parked(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<Option<Located>> {
-    Ok(read_parked(store, queue, sequence)?.map(|row| Located {
-        state: if row.failed_at_ms.is_some() { MessageState::Failed } else { MessageState::Retained },
-        position: Position { due_at_ms: row.retained_at_ms, sequence },
-        ticket: row.ticket,
+    Ok(read_parked(store, queue, sequence)?.map(|row| {
+        let state = if row.failed_at_ms.is_some() { MessageState::Failed } else { MessageState::Retained };
+        Located::unleased(queue, state, Position { due_at_ms: row.retained_at_ms, sequence }, row.ticket)
     }))
 }
 
@@ -164,7 +163,7 @@ fn locate_at(
     // The row can belong to a replacement that has inherited the rank.
     Ok(found
         .filter(|it| it.1.rank_offset == rank_offset)
-        .map(|(state, ticket)| Located::waiting(queue, state, position, ticket)))
+        .map(|(state, ticket)| Located::unleased(queue, state, position, ticket)))
 }
 
 /// Locates a message from a row that [`super::Contents::scan`] returned for `table`. The row is read again, because the caller
@@ -183,5 +182,5 @@ pub fn locate_by_index(
         Table::Due => (MessageState::Scheduled, queue.due.get(store, priority()?, position)?),
         _ => return locate_parked(store, queue, position.sequence),
     };
-    Ok(ticket.map(|ticket| Located::waiting(queue, state, position.unranked(ticket.rank_offset), ticket)))
+    Ok(ticket.map(|ticket| Located::unleased(queue, state, position.unranked(ticket.rank_offset), ticket)))
 }

@@ -145,7 +145,7 @@ impl Change {
             _ if !self.replacements.is_empty() => MutationOutcome::Replaced,
             Action::Recall if ticket.lease_lost => MutationOutcome::Revoked,
             Action::Recall if ticket.was_received() && self.found.can_retry() => MutationOutcome::Failed,
-            Action::Recall if ticket.was_received() => MutationOutcome::RetryCancelled,
+            Action::Recall if ticket.may_be_received() => MutationOutcome::RetryCancelled,
             _ => MutationOutcome::Done,
         }
     }

@@ -683,7 +683,7 @@ impl Queue {
         self.settings.amqp.is_some() && self.settings.dead_letter.is_some() && !self.has_had_workers()
     }
 
-    /// Marks the ticket of the message at `position` as received if a restore may have lost its delivery.
+    /// Returns the ticket of the message at `position`, with [`Ticket::delivery_lost`] up to date.
     ///
     /// A restore cannot rewrite millions of tickets in one log entry. Each is marked instead when it is looked up, and
     /// when its message passes to another queue.
@@ -692,7 +692,7 @@ impl Queue {
         if let Some(lost) = self.lost_deliveries.filter(|lost| position.sequence <= lost.last_sequence) {
             let is_delayed_by_ttl = self.may_delay() && ticket.expires_at_ms != 0;
             let deliverable_at_ms = if is_delayed_by_ttl { ticket.expires_at_ms } else { position.due_at_ms };
-            ticket.received_earlier |= deliverable_at_ms < lost.until_ms;
+            ticket.delivery_lost |= deliverable_at_ms < lost.until_ms;
         }
         ticket
     }

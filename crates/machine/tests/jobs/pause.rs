@@ -3,7 +3,7 @@
 use dwell_machine::*;
 
 use super::fixture::*;
-use super::held::{delayed, later};
+use super::held::{HOLDING, astray, binding, delayed, later};
 
 const YEAR_MS: u64 = 365 * 24 * HOUR_MS;
 
@@ -176,6 +176,44 @@ fn a_delivery_that_may_be_lost_is_remembered_through_delayed_exchanges_and_delay
     assert_ne!(node.recall("expired"), [MutationOutcome::Done]);
     assert_eq!(node.recall("held"), [MutationOutcome::Done]);
     assert_eq!(node.mutate_in("delay", "waiting", RECALL, false), [MutationOutcome::Done]);
+}
+
+#[test]
+fn a_message_that_was_retained_may_have_been_routed_and_delivered() {
+    for is_routed in [false, true] {
+        let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+        node.publish([astray(100)]);
+        node.run_until(100);
+        restore_and_elect(&mut node);
+        if is_routed {
+            node.apply(Command::Bind(Binding { routing_key: "typo".into(), ..binding("later", QUEUE) }));
+            resume(&mut node);
+            assert_eq!(node.view().counts.ready, 1);
+        }
+        let queue = if is_routed { QUEUE } else { HOLDING };
+        assert_eq!(node.mutate_in(queue, "astray", RECALL, false), [MutationOutcome::RetryCancelled]);
+    }
+}
+
+#[test]
+fn a_delivery_that_may_be_lost_does_not_change_how_conflicts_end() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    let newer = keyed(ConflictAction::Keep, "newer", 200);
+    node.publish([later(PublishMessage { on_conflict: None, ..newer.clone() }, 100), newer]);
+    restore_and_elect(&mut node);
+    resume(&mut node);
+    assert_eq!(node.view().counts.ready, 1);
+}
+
+#[test]
+fn a_message_that_an_overdue_one_brings_forward_may_have_been_delivered() {
+    let mut node = delayed(ExchangeKind::Direct, &[QUEUE]);
+    let on_conflict = keyed(ConflictAction::ReplaceDueTime, "", 0).on_conflict;
+    node.publish([PublishMessage { delay_ms: 2 * YEAR_MS, ..named("job") }]);
+    node.publish([later(PublishMessage { on_conflict, ..named("job") }, 100)]);
+    restore_and_elect(&mut node);
+    resume(&mut node);
+    assert_eq!(node.recall("job"), [MutationOutcome::RetryCancelled]);
 }
 
 #[test]

@@ -36,7 +36,8 @@ type Outcome = Literal[
   where "done" speaks only of the held messages. Other messages with the ID may have been changed, or have run.
 - "revoked": the operation ended a consumer's lease, so a handler may have started or may still be running.
   A recall also has this outcome if it removed a message whose earlier lease was revoked, timed out or was lost.
-- "retry_cancelled": the message was recalled while it waited for another attempt, so a handler had received it.
+- "retry_cancelled": the message was recalled while it waited for another attempt, so a handler had received it. This is
+  also the outcome if a restore may have lost its delivery.
 - "failed": the job has failed. A recall has removed it, and a reschedule or an expiry has left it unchanged.
 - "unknown": there is no record of the message. For a retry, it is not a failed job.
 - "recalled", "replaced", "acknowledged", "expired", "discarded": the message was already removed for this reason.

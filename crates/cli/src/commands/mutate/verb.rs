@@ -72,7 +72,7 @@ impl Verb {
             (Verb::Retry, Outcome::Held) => "not a failed job: a delayed exchange holds it",
             (Verb::Retry, Outcome::Unknown) => "not a failed job in this queue",
             (_, Outcome::Revoked) => "revoked: a consumer may have started to process it",
-            (_, Outcome::RetryCancelled) => "already recalled while it awaited a retry",
+            (_, Outcome::RetryCancelled) => "already recalled, but a handler may have received it",
             (_, Outcome::Failed) => "skipped: it has failed (use `dwell retry` or `dwell recall`)",
             (_, Outcome::Held) => "skipped: a delayed exchange holds it",
             (_, Outcome::Replaced) => "already replaced by a newer message with the same ID",

@@ -93,7 +93,7 @@ pub fn store(
     }
     conflicts.attribute_to(step, &draft.row.publisher);
     if let Some(old) = conflicts.waiting.last()
-        && conflicts.keep(step, queue_id, old, result)?
+        && conflicts.keep(step, queue_id, old, result, draft.delivery_lost)?
     {
         shared_bodies::release(step.store, draft.row.shared_body)?;
         step.queues.modify(queue_id).totals.deduplicated += 1;
@@ -105,6 +105,7 @@ pub fn store(
     }
     draft.lease_lost |= conflicts.has_lost_lease();
     draft.received_earlier |= conflicts.was_received();
+    draft.delivery_lost |= conflicts.has_lost_delivery();
     conflicts.replace_with(step, queue_id, sequence)?;
     let queue = step.queues.modify(queue_id);
     queue.record_version(draft.row.version_or(sequence));
@@ -168,19 +169,22 @@ impl Conflicts {
         }
     }
 
-    /// Gives `old` its new due time if `result` keeps it, and returns whether it does.
+    /// Gives `old` its new due time if `result` keeps it, and returns whether it does. `delivery_lost` is that of the new
+    /// message, which may have brought `old` forward once before, in the lost entries.
     fn keep(
         &self,
         step: &mut Step<'_, impl Store>,
         queue_id: u64,
         old: &Located,
         result: ConflictResult,
+        delivery_lost: bool,
     ) -> StoreResult<bool> {
         let is_kept = matches!(result.outcome(), ConflictOutcome::Kept | ConflictOutcome::Rescheduled);
         let to = Position { due_at_ms: result.due_at_ms, ..old.position };
         if is_kept && to != old.position {
             reschedule::withdraw(step, queue_id, old)?;
-            let ticket = Ticket { debounced_since_ms: self.first_published_at_ms, ..old.ticket };
+            let delivery_lost = delivery_lost || old.ticket.delivery_lost;
+            let ticket = Ticket { debounced_since_ms: self.first_published_at_ms, delivery_lost, ..old.ticket };
             reschedule::reinsert(step, queue_id, &Located { ticket, ..*old }, to)?;
         }
         Ok(is_kept)
@@ -195,6 +199,11 @@ impl Conflicts {
     /// Returns whether a handler may still be running one of the waiting messages.
     pub fn has_lost_lease(&self) -> bool {
         self.waiting.iter().any(|old| old.ticket.lease_lost)
+    }
+
+    /// Returns whether a restore may have lost a delivery of one of the waiting messages.
+    pub fn has_lost_delivery(&self) -> bool {
+        self.waiting.iter().any(|old| old.ticket.delivery_lost)
     }
 
     /// Removes the other waiting messages, and makes `successor` wait for the leased ones. Call this before that message

@@ -39,6 +39,8 @@ pub(crate) struct Draft {
     pub lease_lost: bool,
     /// See [`Ticket::received_earlier`].
     pub received_earlier: bool,
+    /// See [`Ticket::delivery_lost`].
+    pub delivery_lost: bool,
     /// See [`Ticket::resumes_group`].
     pub resumes_group: bool,
     /// Whether a calendar has computed `due`.
@@ -97,6 +99,7 @@ impl Draft {
             on_conflict: message.on_conflict,
             lease_lost: false,
             received_earlier: message.was_received,
+            delivery_lost: false,
             resumes_group: message.was_received,
             has_calendar: message.calendar.is_some(),
         }
@@ -126,6 +129,7 @@ impl Draft {
             on_conflict: None,
             lease_lost: ticket.lease_lost,
             received_earlier: ticket.was_received(),
+            delivery_lost: ticket.delivery_lost,
             resumes_group: false,
             has_calendar: false,
         }
@@ -220,6 +224,7 @@ fn register(
         rank_offset: row.rank_offset,
         lease_lost: draft.lease_lost,
         received_earlier: draft.received_earlier,
+        delivery_lost: draft.delivery_lost,
         resumes_group: draft.resumes_group,
         is_dead_letter: !row.deaths.is_empty() && row.is_dead_letter_in(&queue.name),
         is_tracked: row.is_tracked,

@@ -9,7 +9,7 @@ use crate::apply::step::{Departure, Step};
 use crate::limits::RELEASE_STEP_MAX;
 use crate::record::{DeathRecord, Disposition, encode};
 use crate::state::versions;
-use crate::store::{Store, StoreResult, Timer, TimerKind};
+use crate::store::{Position, Store, StoreResult, Timer, TimerKind};
 
 /// Runs all work that the last command queued. Routing that exceeds the log entry's work budget is deferred to a later
 /// entry.
@@ -45,7 +45,12 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: DeathRecord)
     }
     step.queues.adjust_deferred(timer.queue, -1);
     let hash = row.ticket.message_id;
-    send(step, Departure { queue_id: timer.queue, sequence: timer.sequence, row })?;
+    let mut departure = Departure { queue_id: timer.queue, sequence: timer.sequence, row };
+    // Routing that was under way at the recovery point finishes during the pause.
+    if step.meta.is_paused() {
+        departure = with_lost_delivery(step, departure, 0);
+    }
+    send(step, departure)?;
     versions::untrack(step.store, step.meta, hash)
 }
 
@@ -59,6 +64,8 @@ pub fn retry_retained(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
     let mut made_progress = false;
     for departure in batch.by_ref().take(RELEASE_STEP_MAX) {
         let Departure { queue_id, sequence, .. } = departure;
+        let retained_at_ms = departure.row.retained_at_ms;
+        let departure = with_lost_delivery(step, departure, retained_at_ms);
         let progress = if step.queues.live(queue_id).is_some() { route(step, &departure)? } else { Progress::Blocked };
         if progress != Progress::Blocked {
             retention::remove(step, queue_id, sequence)?;
@@ -72,6 +79,15 @@ pub fn retry_retained(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
     }
     retention::finish_batch(step, batch.next(), made_progress);
     run(step)
+}
+
+/// Marks a message that has waited for its routing since `since_ms`, if that was before a restore.
+fn with_lost_delivery(step: &Step<'_, impl Store>, mut departure: Departure, since_ms: u64) -> Departure {
+    if let Some(queue) = step.queues.live(departure.queue_id) {
+        let position = Position { due_at_ms: since_ms, sequence: departure.sequence };
+        departure.row.ticket = queue.with_lost_delivery(position, departure.row.ticket);
+    }
+    departure
 }
 
 fn send(step: &mut Step<'_, impl Store>, departure: Departure) -> StoreResult<()> {

@@ -70,6 +70,7 @@ pub fn apply_newer_actions(step: &mut Step<'_, impl Store>, queue_id: u64, copy:
         if moves_due_time {
             copy.due = Due::At(due_at_ms);
         }
+        copy.delivery_lost |= found.ticket.delivery_lost;
         step.actor.attribute_conflict(sequence, &newer.publisher);
         reschedule::withdraw(step, queue_id, &found)?;
         removal::end(step, queue_id, sequence, &found.ticket, Removal::Replaced)?;
@@ -102,6 +103,7 @@ fn resolve(
         if let Some(conflicts) = conflicts {
             ticket.lease_lost |= conflicts.has_lost_lease();
             ticket.received_earlier |= conflicts.was_received();
+            ticket.delivery_lost |= conflicts.has_lost_delivery();
             conflicts.attribute_to(step, &row.publisher);
             conflicts.replace_with(step, queue_id, to.sequence)?;
         }
