@@ -89,6 +89,15 @@ pub enum Error {
         /// A description of the problem.
         reason: String,
     },
+    /// The upload of a namespace's first base is still running, or was interrupted.
+    #[error(
+        "the first full copy of the namespace in {folder} is unfinished, so that namespace cannot be restored yet; wait \
+         until `dwell status` reports no archive error"
+    )]
+    Unfinished {
+        /// The URL or path of the namespace's folder.
+        folder: String,
+    },
     /// A chunk is intact, but this version of Dwell cannot restore its rows.
     #[error("{object} is intact, but cannot be restored: {reason}")]
     Unusable {

@@ -50,10 +50,7 @@ pub(crate) async fn namespaces(objects: &Objects) -> Result<Vec<Result<ArchivedN
         let status = statuses.get(&group_id).copied();
         async move {
             let history = History::list(&objects, group_id).await?;
-            // An expired group loses its bases first.
-            if history.has_lost_bases(status) && objects.written(&names::expired(group_id)).await?.is_none() {
-                return Err(objects.missing(&names::bases(group_id)));
-            }
+            history.require_base(status).await?;
             history.describe(status).await
         }
     });
@@ -158,9 +155,20 @@ impl History {
         History::list(objects, group_id).await
     }
 
-    /// Returns whether the group has no base, although its log or its `status` shows that it had one.
-    pub fn has_lost_bases(&self, status: Option<GroupStatus>) -> bool {
-        self.bases.is_empty() && (!self.segments.is_empty() || status.is_some_and(|status| status.index > 0))
+    /// Fails if the group has no base, because it has lost them or its first upload has not finished. A deleted namespace
+    /// may never get one, and loses them when it expires.
+    pub async fn require_base(&self, status: Option<GroupStatus>) -> Result<()> {
+        let History { objects, group_id, .. } = self;
+        if !self.bases.is_empty() || objects.written(&names::expired(*group_id)).await?.is_some() {
+            return Ok(());
+        }
+        if !self.segments.is_empty() || status.is_some_and(|status| status.index > 0) {
+            return Err(objects.missing(&names::bases(*group_id)));
+        }
+        match objects.written(&names::deleted(*group_id)).await? {
+            Some(_) => Ok(()),
+            None => Err(Error::Unfinished { folder: objects.location.url(&names::group(*group_id)) }),
+        }
     }
 
     pub async fn base(&self, index: u64) -> Result<ArchivedBase> {

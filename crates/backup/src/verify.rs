@@ -145,9 +145,7 @@ impl Verified {
             next = Some(archived);
         }
         let Some(oldest) = next else {
-            if history.has_lost_bases(status) {
-                return Err(objects.missing(&names::bases(group_id)));
-            }
+            history.require_base(status).await?;
             return Ok(None);
         };
         let position = oldest.base.position;

@@ -173,6 +173,20 @@ async fn a_namespace_that_has_lost_its_bases_is_not_left_out_of_the_list() {
 }
 
 #[tokio::test]
+async fn an_archive_is_not_whole_while_a_first_base_is_being_uploaded() {
+    let (repository, archive, _) = archived().await;
+    let upload = archive.begin_base(2).await.unwrap();
+    assert!(matches!(repository.archive_ranges().await, Err(Error::Unfinished { .. })));
+    assert!(matches!(repository.verify(None, any_chunk).await, Err(Error::Unfinished { .. })));
+
+    // The namespace is deleted before the upload ends.
+    archive.prune_deleted(2, Duration::from_secs(3600)).await.unwrap();
+    assert_eq!(repository.archive_ranges().await.unwrap().len(), 1);
+    repository.verify(None, any_chunk).await.unwrap();
+    upload.abandon().await;
+}
+
+#[tokio::test]
 async fn a_gap_is_listed_and_cannot_be_restored() {
     let (repository, archive, _) = archived().await;
     add_base(&archive, 1, 20, false).await;

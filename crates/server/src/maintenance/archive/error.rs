@@ -26,6 +26,9 @@ pub enum ArchiveError {
         /// The greatest acceptable age.
         lag_max: Duration,
     },
+    /// No request has failed, but a namespace has no recovery point yet.
+    #[error("the first full copy of a namespace is still being uploaded, so that namespace cannot be restored yet")]
+    FirstBase,
     /// The Raft log is unreadable.
     #[error("failed to read the Raft log: {0}")]
     Log(#[from] std::io::Error),

@@ -81,13 +81,15 @@ impl State {
         })
     }
 
-    /// Returns whether a group that this node leads lags by more than `lag_max`. A new leader gets that long to learn and
-    /// advance the recovery point.
-    fn is_behind(&self, now_ms: u64, lag_max: Duration) -> bool {
-        let settled = self.replicas.iter().filter(|(_, (leads, since))| *leads && since.elapsed() > lag_max);
-        settled
-            .filter_map(|(group_id, _)| self.lag_ms(*group_id, now_ms))
-            .any(|lag_ms| Duration::from_millis(lag_ms) > lag_max)
+    /// Returns an error if a group that this node leads lags by more than `lag_max`. A new leader gets that long to learn
+    /// and advance the recovery point.
+    fn lag_error(&self, now_ms: u64, lag_max: Duration) -> Option<ArchiveError> {
+        let mut settled = self.replicas.iter().filter(|(_, (leads, since))| *leads && since.elapsed() > lag_max);
+        settled.find_map(|(group_id, _)| {
+            let Some(point_ms) = self.point_ms(*group_id) else { return Some(ArchiveError::FirstBase) };
+            let lag = Duration::from_millis(now_ms.saturating_sub(point_ms));
+            (lag > lag_max).then_some(ArchiveError::Behind { lag_max })
+        })
     }
 
     fn merge(&mut self, status: GroupStatus) {
@@ -223,8 +225,7 @@ impl Progress {
             led().map(|group_id| state.point_ms(group_id)).min().flatten().map(|at_ms| at_ms as i64);
         let error = match state.errors.values().next() {
             Some((error, _)) => error.clone(),
-            None if state.is_behind(now_ms, lag_max) => ArchiveError::Behind { lag_max }.to_string(),
-            None => String::new(),
+            None => state.lag_error(now_ms, lag_max).map(|error| error.to_string()).unwrap_or_default(),
         };
         v1::ArchiveStatus { recovery_point_ms, lag_ms, error, gaps: self.gaps.get() }
     }
@@ -252,13 +253,13 @@ mod tests {
         let mut state = State::default();
         state.merge(GroupStatus { group_id: 1, index: 5, recovery_point_ms: 1000 });
         state.replicas.insert(1, (true, Instant::now()));
-        assert!(!state.is_behind(60_000, lag_max));
+        assert!(state.lag_error(60_000, lag_max).is_none());
 
         tokio::time::advance(2 * lag_max).await;
-        assert!(state.is_behind(60_000, lag_max));
-        assert!(!state.is_behind(21_000, lag_max));
+        assert!(matches!(state.lag_error(60_000, lag_max), Some(ArchiveError::Behind { .. })));
+        assert!(state.lag_error(21_000, lag_max).is_none());
 
         state.stored.clear();
-        assert!(state.is_behind(21_000, lag_max), "the first base is still missing");
+        assert!(matches!(state.lag_error(21_000, lag_max), Some(ArchiveError::FirstBase)));
     }
 }
