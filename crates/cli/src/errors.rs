@@ -1,6 +1,7 @@
 //! Error reporting.
 
 pub mod suggestions;
+pub mod no_answer;
 mod flags;
 mod hint;
 #[cfg(not(all(feature = "import", feature = "kubernetes", feature = "outbox", feature = "transfer")))]

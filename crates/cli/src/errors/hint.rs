@@ -2,10 +2,18 @@
 
 use dwell_client::{Error, ErrorReason as Reason};
 
+use super::no_answer::NoAnswer;
+
 /// Returns a suggested next step for an error, if there is one.
 ///
 /// A hint for a general error never says that nothing was changed, because a command can fail after earlier steps.
 pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
+    if error.is::<NoAnswer>() {
+        return Some(
+            "Start the nodes, or set --server (or DWELL_SERVER) to their client port, 7600 by default. If the nodes are \
+             lost, see docs/operations/recovery.md.",
+        );
+    }
     let error = error.downcast_ref::<Error>()?;
     error.reason().and_then(for_reason).or_else(|| for_category(error))
 }
@@ -134,6 +142,13 @@ mod tests {
         assert!(next_step(&error).unwrap().contains("dwell queue describe"));
         assert!(next_step(&Error::FailedPrecondition("queue".into()).into()).is_none());
         assert!(next_step(&anyhow::anyhow!("something else")).is_none());
+    }
+
+    #[test]
+    fn the_status_of_an_unreachable_cluster_does_not_refer_to_itself() {
+        let error = anyhow::Error::from(Error::Unavailable { deadline: Default::default(), cause: "refused".into() });
+        assert!(next_step(&error).unwrap().contains("dwell status"));
+        assert!(!next_step(&error.context(NoAnswer(Vec::new()))).unwrap().contains("dwell status"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::arguments::GlobalArguments;
+use crate::errors::no_answer::NoAnswer;
 use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
 use crate::time::{format_duration_ms, format_time_ms};
 
@@ -22,7 +23,10 @@ struct Node {
 
 pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     let client = global.client()?;
-    let first = client.discover().await?;
+    let first = client.discover().await.map_err(|error| match error {
+        Error::Unavailable { .. } => anyhow::Error::from(error).context(NoAnswer(global.server.clone())),
+        error => error.into(),
+    })?;
     if let Some(name) = global.named_namespace() {
         let hint = "run `dwell namespace list` to see which nodes host it";
         anyhow::ensure!(
