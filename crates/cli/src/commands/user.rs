@@ -343,7 +343,11 @@ fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
     for user in users {
         let in_default = user.permission.clone().unwrap_or_default();
         let others = user.namespaces.iter().map(|(namespace, permission)| (namespace.as_str(), permission));
-        for (namespace, permission) in std::iter::once((DEFAULT_NAMESPACE, &in_default)).chain(others) {
+        // A user without any permission still needs a row.
+        let shows_default = in_default != Permission::default() || user.namespaces.is_empty();
+        for (namespace, permission) in
+            shows_default.then_some((DEFAULT_NAMESPACE, &in_default)).into_iter().chain(others)
+        {
             let Permission { configure, write, read, recall, view, browse } = permission;
             table.add_row([
                 user.name.as_str(),
