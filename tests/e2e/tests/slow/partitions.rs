@@ -211,7 +211,7 @@ async fn a_namespace_is_restored_from_its_backup_and_from_the_archive() {
         shell.run_ok(&format!("namespace resume {name}")).await;
         for id in 0..5 {
             let recalled = restored.recall(Target::message_id(QUEUE, id.to_string())).await.unwrap();
-            assert_eq!(recalled.outcome(), MutationOutcome::Done);
+            assert_eq!(recalled.outcome(), MutationOutcome::RetryCancelled, "it was due before the restore");
         }
     }
 }
