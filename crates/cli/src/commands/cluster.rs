@@ -86,7 +86,7 @@ pub enum ClusterCommand {
     },
     /// Check that all members have identical state at the same log index
     ///
-    /// This reads the entire state store on every node.
+    /// This reads the entire state of every namespace on every node. Use --namespace to check only one.
     Digest,
     /// Erase deleted messages from the files of every node now
     ///

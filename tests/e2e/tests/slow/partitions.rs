@@ -47,6 +47,11 @@ async fn each_publish_is_stored_once_while_leaders_and_coordinators_are_killed()
         until("the node is ready", async || node.not_ready_reason().await.is_none()).await;
     }
     assert_eq!(shop.describe_queue(QUEUE).await.unwrap().totals.unwrap().published, 3 * ROUND as u64);
+
+    let shell = Shell { servers: cluster.client_addresses() };
+    for (command, groups) in [("cluster digest", 4), ("cluster digest --namespace shop", 3)] {
+        assert_eq!(shell.query(command).await.len(), 3 * groups, "{command}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
