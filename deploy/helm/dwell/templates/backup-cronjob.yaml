@@ -37,6 +37,8 @@ spec:
               containerName: create
               operator: In
               values: [4]
+            # The schema of Kubernetes 1.27 requires this field.
+            onPodConditions: []
       # A Job that cannot start must fail eventually, or it would silently block all later backups.
       activeDeadlineSeconds: 86400
       template:
