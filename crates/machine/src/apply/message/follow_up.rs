@@ -46,7 +46,7 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: DeathRecord)
     step.queues.adjust_deferred(timer.queue, -1);
     let hash = row.ticket.message_id;
     let mut departure = Departure { queue_id: timer.queue, sequence: timer.sequence, row };
-    // Routing that was under way at the recovery point finishes during the pause.
+    // Routing that was in progress at the recovery point finishes during the pause.
     if step.meta.is_paused() {
         departure = with_lost_delivery(step, departure, 0);
     }
