@@ -14,6 +14,9 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 const OBSERVATION_AGE_MAX: Duration = Duration::from_secs(5);
 /// The time for which a relay reports after it has last renewed its lease. Dwell must learn why it could not renew it.
 const REPORTING_PERIOD: Duration = LEASE_DURATION.saturating_add(OBSERVATION_AGE_MAX);
+/// The time for which a standby still reports its last error. Relays that all have the same error take turns, and
+/// would otherwise hide it half of the time.
+const HANDOVER_PERIOD: Duration = Duration::from_secs(10);
 /// The maximum size of the problem in a report.
 const PROBLEM_BYTES_MAX: usize = 1024;
 const ROWS_FAILED: &str =
@@ -38,6 +41,8 @@ pub(crate) struct Health {
     pub name: Option<String>,
     /// The last time at which this relay was known to be the active one.
     pub active_at: Option<Instant>,
+    /// The error after which this relay has last left the outbox to another, and when it did.
+    pub handed_over: Option<(String, Instant)>,
     pub backlog: Backlog,
     pub observed_at: Option<Instant>,
     /// The result of the last report or, for a standby, of the last check that it could take over.
@@ -50,12 +55,22 @@ impl Health {
         if state == State::StandingBy {
             self.active_at = None;
         }
+        match (&self.state, &state) {
+            (State::Failing(error), State::StandingBy) => self.handed_over = Some((error.clone(), Instant::now())),
+            (_, State::Relaying) => self.handed_over = None,
+            _ => {}
+        }
         std::mem::replace(&mut self.state, state) != self.state
     }
 
     /// Returns a sentence for each thing that needs an operator. A healthy relay has none.
     pub fn problems(&self, now: Instant) -> Vec<String> {
         let mut problems = self.outbox_problems(now);
+        if let Some((error, at)) = self.handed_over.as_ref().filter(|_| self.state == State::StandingBy)
+            && now.saturating_duration_since(*at) < HANDOVER_PERIOD
+        {
+            problems.insert(0, format!("The relay has just failed, and another has taken over: {error}."));
+        }
         match &self.contact {
             Some(Ok(())) => {}
             Some(Err(error)) => problems.push(format!("The relay cannot use Dwell: {error}.")),
@@ -118,6 +133,19 @@ mod tests {
             contact: Some(Ok(())),
             ..Health::default()
         }
+    }
+
+    #[test]
+    fn a_relay_that_has_failed_reports_the_error_for_a_while_after_another_takes_over() {
+        let mut health = healthy(Instant::now());
+        health.enter(State::Failing("the journal does not match".into()));
+        health.enter(State::StandingBy);
+        let now = Instant::now();
+        assert!(health.problems(now)[0].contains("the journal does not match"));
+
+        let later = now + HANDOVER_PERIOD;
+        health.observed_at = Some(later);
+        assert_eq!(health.problems(later), [""; 0]);
     }
 
     #[test]
