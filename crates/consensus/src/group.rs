@@ -40,7 +40,7 @@ use crate::peer::{PeerNetwork, report_poller};
 use crate::prefetch::{PrefetchPool, Prefetcher};
 use crate::proposer::{Introduction, Pipeline, Proposer};
 pub use crate::raft::error::ReadError;
-use crate::raft::handle::{Raft, with_raft_state};
+use crate::raft::handle::{self, Raft, with_raft_state};
 use crate::raft::leader_lease::LeaderLease;
 use crate::raft::leadership::{self, Leadership};
 use crate::raft::log_retention::LogRetention;
@@ -245,7 +245,7 @@ impl Group {
             .with_accepted_loss(gate.accepted_loss().clone());
         config.enable_elect = !is_recovering;
         let built_snapshots = state_machine.built_snapshots();
-        let raft = Raft::new(node_id, Arc::new(config), network.clone(), log.clone(), state_machine)
+        let raft = handle::start(node_id, Arc::new(config), network.clone(), log.clone(), state_machine)
             .await
             .map_err(|error| GroupError::Raft(error.to_string()))?;
         network.report_progress(&raft);

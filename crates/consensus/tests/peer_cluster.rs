@@ -9,5 +9,6 @@ mod invalid_requests;
 mod removal;
 mod replication;
 mod snapshot_transfer;
+mod startup;
 mod stores;
 mod failover;

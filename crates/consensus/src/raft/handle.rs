@@ -4,17 +4,45 @@
 //! `clippy.toml` bans them in favor of these helpers.
 
 use std::future::ready;
+use std::sync::Arc;
 
-use openraft::RaftState;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::Fatal;
+use openraft::errors::{Fatal, RaftError};
+use openraft::network::{NetSnapshot, RaftNetworkFactory};
+use openraft::storage::RaftStateMachine;
+use openraft::{Config, ConfigError, RaftState};
 use tokio::sync::oneshot;
 
+use super::log_store::LogStore;
 use super::state_machine::StateMachine;
 use crate::types::{NodeAddress, NodeId, TypeConfig};
 
 /// openraft's handle to a running replica.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// Starts a replica, and returns once its metrics describe the stored data.
+///
+/// Until openraft's task has run, they show an empty log. A check that relies on them would then let a peer overwrite
+/// committed entries.
+///
+/// # Errors
+/// Fails if the stores cannot be read, or `config` is invalid.
+pub async fn start<N>(
+    node_id: NodeId,
+    config: Arc<Config>,
+    network: N,
+    log: LogStore,
+    state_machine: StateMachine,
+) -> Result<Raft, RaftError<TypeConfig, ConfigError>>
+where
+    N: RaftNetworkFactory<TypeConfig>,
+    N::Network: NetSnapshot<TypeConfig, SnapshotData = <StateMachine as RaftStateMachine<TypeConfig>>::SnapshotData>,
+{
+    let raft = Raft::new(node_id, config, network, log, state_machine).await?;
+    // The task publishes its metrics before it serves any request. If it has stopped instead, the replica's status says why.
+    let _ = with_raft_state(&raft, |_| ()).await;
+    Ok(raft)
+}
 
 /// Returns all members of the group with their addresses.
 pub(crate) fn members(raft: &Raft) -> Vec<(NodeId, NodeAddress)> {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::peer::announcer::Announcer;
 use dwell_consensus::peer::{PeerGroups, PeerLinks, PeerMetrics, PeerNetwork, serve};
-use dwell_consensus::raft::handle::Raft;
+use dwell_consensus::raft::handle::{self, Raft};
 use dwell_consensus::raft::log_store::LogStore;
 use dwell_consensus::raft::options::{RaftOptions, raft_config};
 use dwell_consensus::raft::recovery_gate::RecoveryGate;
@@ -189,7 +189,7 @@ impl TestCluster {
             let network = PeerNetwork::new(PeerLinks::new(metrics), DEFAULT_GROUP, node)
                 .identified(identity)
                 .with_accepted_loss(accepted_loss);
-            let raft = Raft::new(node, config, network.clone(), log_store.clone(), state_machine).await.unwrap();
+            let raft = handle::start(node, config, network.clone(), log_store.clone(), state_machine).await.unwrap();
             network.report_progress(&raft);
             (raft, log_store, network, snapshots, hold)
         };
