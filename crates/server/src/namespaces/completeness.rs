@@ -32,10 +32,12 @@ pub fn check(group: &Group, health: &ReplicaHealth, index: u64) -> Result<(), In
     if group.recovery().gate().is_recovering() {
         return Err(Incomplete::Recovering);
     }
-    if health.is_receiving_snapshot(group) {
+    let fault = health.fault(group);
+    // A snapshot explains a stall. A diverged replica also keeps being offered snapshots, but refuses them.
+    if health.is_receiving_snapshot(group) && !matches!(fault, Some(Fault::Diverged(_))) {
         return Err(Incomplete::InstallingSnapshot);
     }
-    if let Some(fault) = health.fault(group) {
+    if let Some(fault) = fault {
         return Err(Incomplete::NotFollowing(fault));
     }
     match group.progress().last_applied() {

@@ -76,7 +76,7 @@ async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
         let local = local.with_consistency(Consistency::Stale);
         let reads = IncompleteReads::default();
         assert!(local.allow_incomplete(&reads).queue_counts(LOST).await.unwrap().ready > 0);
-        assert!(reads.reason().unwrap().contains("diverged"));
+        assert!(reads.reason().unwrap().contains("diverged"), "{reads:?}");
         // Changes to users no longer reach the diverged node, so it gives up the leadership of `shop`.
         let shop = client.with_namespace("shop");
         until("leadership is transferred to node 1", async || shop.transfer_leader(Some(1)).await.is_ok()).await;
